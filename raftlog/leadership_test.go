@@ -346,26 +346,44 @@ func TestStuckTransferObserve(t *testing.T) {
 // avoids this, so the test calls raft directly.
 func TestStuckTransferIsOvercome(t *testing.T) {
 	t.Parallel()
+	for range 5 {
+		if overcomeStuckTransfer(t) {
+			return
+		}
+	}
+	t.Error("every leader lost its leadership before raft was restarted")
+}
+
+// overcomeStuckTransfer returns false if the leader lost its leadership too early, as it does when the machine stands
+// still. That ends a stuck transfer, too, and shows nothing.
+func overcomeStuckTransfer(t *testing.T) bool {
 	c := steadyCluster(t, 3)
 	leader := c.handTo("n1")
+	inst := leader.group.instance()
+	term := inst.raft.CurrentTerm()
+	unseated := func() bool { return inst.raft.State() != raft.Leader || inst.raft.CurrentTerm() != term }
 	c.publish("before")
 	c.kill("n3")
 	c.publish("n3 lags")
-	c.await("n3 to be waited for", func() bool { return c.net.waitingAt("n1") > 0 })
-	inst := leader.group.instance()
-	for tried := 0; tried < 2; {
+	c.await("n3 to be waited for", func() bool { return c.net.waitingAt("n1") > 0 || unseated() })
+	for tried := 0; tried < 2 && !unseated(); {
 		err := inst.raft.LeadershipTransferToServer("n3", "n3").Error()
-		if err == nil {
+		if err == nil && !unseated() {
 			t.Fatal("leadership was transferred to a dead node")
 		}
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) { // the previous transfer may just be ending
 			tried++
 		}
 	}
-	if _, err := leader.group.Propose([]byte("refused")).Wait(soon(t)); !errors.Is(err, ErrTransferring) {
+	if _, err := leader.group.Propose([]byte("refused")).Wait(soon(t)); unseated() {
+		return false
+	} else if !errors.Is(err, ErrTransferring) {
 		t.Fatalf("the transfer is not stuck: a proposal got %v", err)
 	}
 	c.publish("after")
+	if leader.group.instance() == inst && unseated() {
+		return false
+	}
 	c.await("raft to be restarted", func() bool { return leader.group.instance() != inst && leader.group.instance() != nil })
 	c.open("n3")
 	for _, data := range c.agree("after") {
@@ -373,6 +391,7 @@ func TestStuckTransferIsOvercome(t *testing.T) {
 			t.Error("a proposal that got ErrTransferring was applied")
 		}
 	}
+	return true
 }
 
 // TestRestartUnderLoad restarts raft under load. The machine must not notice, and every proposal
