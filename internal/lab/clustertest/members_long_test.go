@@ -184,6 +184,7 @@ func TestLongRelayedReadersAreSeen(t *testing.T) {
 	addrs := map[string]string{}
 	c := grown(t, 3, 1, withWeb(t, addrs, nil))
 	c.change(admin.Change{Do: admin.ChangeSet, Copies: new(1)})
+	c.settle(3) // a reader is sent away from a replica that leaves
 	i := 0
 	c.Until("a node has no replica", func() bool {
 		i = slices.IndexFunc(c.names, func(name string) bool { return len(c.Node(name).Partitions()) == 0 })

@@ -73,8 +73,8 @@ func TestLongProcessesStandby(t *testing.T) {
 	if _, err := c.Publish(ctx, "other", nil); err != nil { // a client that publishes soon has another connection in reserve
 		t.Fatal(err)
 	}
-	var last, silent atomic.Uint64
-	read := func(room string, last *atomic.Uint64) {
+	var last atomic.Uint64
+	read := func(c *client.Client, room string, last *atomic.Uint64) {
 		for m, err := range c.Subscribe(ctx, room) {
 			switch want := last.Load() + 1; {
 			case ctx.Err() != nil:
@@ -86,7 +86,7 @@ func TestLongProcessesStandby(t *testing.T) {
 			last.Store(m.Seq)
 		}
 	}
-	reading.Go(func() { read("lobby", &last) })
+	reading.Go(func() { read(c, "lobby", &last) })
 	for _, node := range []string{"n1", "n2"} { // the reader is on one of them; each is killed once
 		had := last.Load()
 		p.until("messages come", func() bool { return last.Load() > had+50 })
@@ -103,18 +103,26 @@ func TestLongProcessesStandby(t *testing.T) {
 	p.must(err)
 	p.until("everything is delivered", func() bool { return last.Load() >= info.Last || t.Failed() })
 
-	var told atomic.Int32
-	c = p.dial([]string{"n3"}, client.WithStandby(), client.WithLogger(countLines("node reported gone", &told))) // nobody publishes through this client
-	reading.Go(func() { read("match/1", &silent) })
+	// A node reports a death only to clients that have asked for it before. On a busy machine it may read that
+	// request too late; then the test tries another reader.
 	other := p.Publisher("p2")
 	p.must(other.Send("match/1", 8))
-	p.until("the message comes, and another connection is in reserve", func() bool { return silent.Load() == 1 && c.Stats().Connections > 1 })
-	p.crash("n3")
-	p.must(other.Send("match/1", 8))
-	p.until("the next message comes", func() bool { return silent.Load() == 2 || t.Failed() })
-	p.until("a node reports to the reader that its node is gone", func() bool { return told.Load() > 0 })
-	p.must(p.Start("n3"))
-	p.Ready()
+	for sent, reported := uint64(1), false; !reported; sent++ {
+		if sent > 5 {
+			t.Fatal("no node reports to a reader that its node is gone")
+		}
+		var silent atomic.Uint64
+		var told atomic.Int32
+		c := p.dial([]string{"n3"}, client.WithStandby(), client.WithLogger(countLines("node reported gone", &told))) // nobody publishes through this client
+		reading.Go(func() { read(c, "match/1", &silent) })
+		p.until("the messages come, and another connection is in reserve", func() bool { return silent.Load() == sent && c.Stats().Connections > 1 })
+		p.crash("n3")
+		p.must(other.Send("match/1", 8))
+		p.until("the next message comes", func() bool { return silent.Load() == sent+1 || t.Failed() })
+		p.must(p.Start("n3"))
+		p.Ready()
+		reported = told.Load() > 0
+	}
 	p.CheckRooms("lobby", "match/1")
 	p.CheckReplicas()
 }

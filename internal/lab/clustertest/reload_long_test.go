@@ -37,6 +37,10 @@ func TestLongRemovedTokens(t *testing.T) {
 	oldPage, page := c.browse(addrs["n1"], oldUser).lasts(), c.browse(addrs["n1"], user).lasts()
 	events := make(chan string, 1)
 	go func() { events <- get(t, addrs["n1"], oldUser, "/v1/rooms/silent/events", 0) }()
+	c.Until("the reader of events is let in", func() bool {
+		st, err := c.Node("n1").Room("silent")
+		return err == nil && st.Subscribers == 1
+	})
 	forgotten, err := c.dialAs(Token)
 	c.must(err)
 	var token atomic.Value
