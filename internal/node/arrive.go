@@ -126,7 +126,7 @@ func (n *Node) holds(group uint32) bool {
 
 // lacks asks another node whether it has lost its replica of a group. Without an answer it has not.
 func (n *Node) lacks(ctx context.Context, node string, group uint32) bool {
-	ctx, cancel := context.WithTimeout(ctx, successorAsk)
+	ctx, cancel := context.WithTimeout(ctx, n.askLimit(node, 4)) // a new stream takes three: TCP, TLS and our handshake
 	defer cancel()
 	held := true
 	err := n.questions.post(ctx, node, "/holds", group, &held)

@@ -77,7 +77,7 @@ func (n *Node) confirmedLast(ctx context.Context, p *partition.Partition) (raftl
 			if leader, _ := p.Group().Leader(); leader == st.Leader {
 				following++
 			}
-		} else if other, err := n.askState(ctx, voter, uint32(p.ID())); err == nil && other.Leader == st.Leader {
+		} else if other, err := n.askDistantState(ctx, voter, uint32(p.ID())); err == nil && other.Leader == st.Leader {
 			following++
 		}
 	}

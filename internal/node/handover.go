@@ -28,7 +28,6 @@ const (
 	leave      = 200 * time.Millisecond // time for clients to leave by themselves
 
 	handsAtOnce  = 2                      // partitions at a time, or a sixteenth of them if that is more
-	successorAsk = 50 * time.Millisecond  // for a voter to tell the end of its log
 	prepareLimit = 100 * time.Millisecond // for the next leader to get ready
 	maxBehind    = 256                    // entries that may be missing on the next leader
 )
@@ -55,6 +54,8 @@ func (n *Node) handOver(ctx context.Context, stops bool) {
 		to := n.chooseHeir(ctx, heirs, p, stops)
 		if to == "" && stops { // any voter is better than no leader until the next election
 			to = others.choose(p.Group().Voters(), 0, stops, n.seenState)
+		} else if to == "" {
+			to = n.chooseDistantHeir(ctx, others, p)
 		}
 		if to == "" {
 			<-slots
@@ -188,6 +189,25 @@ func (n *Node) chooseHeir(ctx context.Context, h heirs, p *partition.Partition, 
 	})
 }
 
+// chooseDistantHeir is like chooseHeir, but waits for voters that are far away. It asks all at once.
+func (n *Node) chooseDistantHeir(ctx context.Context, h heirs, p *partition.Partition) string {
+	mine, err := p.Group().PeerState()
+	if err != nil {
+		return ""
+	}
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	voters, answers := p.Group().Voters(), map[string]func() (peer.State, error){}
+	for _, name := range voters {
+		if _, ok := h[name]; ok {
+			answer := sync.OnceValues(func() (peer.State, error) { return n.askDistantState(ctx, name, uint32(p.ID())) })
+			answers[name] = answer
+			asking.Go(func() { answer() })
+		}
+	}
+	return h.choose(voters, uint64(mine.Last), false, func(name string) (peer.State, error) { return answers[name]() })
+}
+
 // seenState is what this node knows of another one without asking. That does not include its log.
 func (n *Node) seenState(name string) (peer.State, error) {
 	for _, p := range n.network.Status() {
@@ -225,12 +245,6 @@ func (h heirs) choose(voters []string, last uint64, drained bool, ask func(name 
 		h[best]++
 	}
 	return best
-}
-
-func (n *Node) askState(ctx context.Context, name string, group uint32) (peer.State, error) {
-	ctx, cancel := context.WithTimeout(ctx, successorAsk)
-	defer cancel()
-	return n.network.Ask(ctx, name, group)
 }
 
 // anotherVoter reports whether another voter is up that can lead, and anotherNode whether

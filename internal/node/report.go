@@ -182,7 +182,7 @@ func (n *Node) reportOf(ctx context.Context, id uint32, g *raftlog.Group) contro
 
 // copied returns how many per cent of the log another node has.
 func (n *Node) copied(ctx context.Context, node string, id uint32, g *raftlog.Group) int {
-	theirs, err := n.askState(ctx, node, id)
+	theirs, err := n.askDistantState(ctx, node, id)
 	mine, err2 := g.PeerState()
 	if err != nil || err2 != nil || mine.Last == 0 {
 		return 0

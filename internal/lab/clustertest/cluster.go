@@ -241,6 +241,24 @@ func (c *Cluster) Cut(name string) { c.eachLink(name, (*link).cut) }
 // Heal restores a node's peer links.
 func (c *Cluster) Heal(name string) { c.eachLink(name, (*link).heal) }
 
+// Spread makes the round trip between all running nodes take rtt, as between regions. It returns when they have
+// measured that, and are ready.
+func (c *Cluster) Spread(rtt time.Duration) {
+	c.tb.Helper()
+	for _, m := range c.members {
+		for _, l := range m.links {
+			l.delay.Store(int64(rtt / 2))
+			l.cut()
+			l.heal()
+		}
+	}
+	near := func(p admin.PeerStatus) bool { return !p.Alive || p.RTTMs < float64(rtt.Milliseconds()) }
+	for _, name := range c.names {
+		c.Until(name+" is far from the others", func() bool { return !slices.ContainsFunc(c.Node(name).Node().Peers, near) })
+	}
+	c.WaitReady()
+}
+
 func (c *Cluster) eachLink(name string, f func(*link)) {
 	for from, m := range c.members {
 		for to, l := range m.links {

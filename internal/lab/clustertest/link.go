@@ -1,10 +1,12 @@
 package clustertest
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -16,6 +18,7 @@ type link struct {
 	to       string       // where the second node listens
 	listener net.Listener // of the test
 	tasks    sync.WaitGroup
+	delay    atomic.Int64 // nanoseconds that bytes take in each direction, on connections made from now on
 
 	mu    sync.Mutex
 	down  bool
@@ -77,13 +80,42 @@ func (k *link) keep(conns ...net.Conn) bool {
 }
 
 func (k *link) relay(from, to net.Conn) {
-	io.Copy(to, from)
+	if delay := time.Duration(k.delay.Load()); delay > 0 {
+		k.copyLate(to, from, delay)
+	} else {
+		io.Copy(to, from)
+	}
 	from.Close()
 	to.Close()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.conns, from)
 	delete(k.conns, to)
+}
+
+// copyLate is like io.Copy, but every byte arrives delay after it was read.
+func (k *link) copyLate(to, from net.Conn, delay time.Duration) {
+	type piece struct {
+		data []byte
+		due  time.Time
+	}
+	way := make(chan piece, 256)
+	k.tasks.Go(func() {
+		defer close(way)
+		for buf := make([]byte, 32<<10); ; {
+			n, err := from.Read(buf)
+			way <- piece{bytes.Clone(buf[:n]), time.Now().Add(delay)}
+			if err != nil {
+				return
+			}
+		}
+	})
+	for p := range way {
+		time.Sleep(time.Until(p.due))
+		if _, err := to.Write(p.data); err != nil {
+			from.Close() // ends the reader
+		}
+	}
 }
 
 // cut closes all connections and refuses new ones.
