@@ -27,10 +27,10 @@ func newReplay(a *app) *cobra.Command {
 		Use:   "replay FILE",
 		Short: "Publish a recorded trace of chat",
 		Long: `Publish the messages of a trace with the recorded gaps between them, and print a
-summary. FILE ends in .jsonl or .csv, optionally followed by .gz. The fields are
-t_ms, room, author, and text or bytes (the number of filler bytes). Each message
-carries its author as publisher name. Columns may be separated by commas,
-semicolons or tabs; the text is UTF-8 or UTF-16.`,
+summary. FILE ends in .jsonl, or for columns in .csv, .tsv or .txt; .gz may follow.
+The fields are t_ms, room, author, and text or bytes (the number of filler bytes).
+Each message carries its author as publisher name. Columns may be separated by
+commas, semicolons or tabs; the text is UTF-8 or UTF-16.`,
 		Example: `  roomlog replay testdata/traces/irc-ubuntu.jsonl.gz --speed max
   roomlog replay testdata/traces/live-stream.csv.gz --speed 60 --rooms-prefix trial/`,
 		Args: oneArg("FILE"),

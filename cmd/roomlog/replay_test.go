@@ -131,7 +131,7 @@ func TestReplayInterrupted(t *testing.T) {
 }
 
 func TestReplayUsage(t *testing.T) {
-	bad := write(t, "trace.txt", "")
+	bad := write(t, "trace.xlsx", "")
 	empty := write(t, "trace.csv", "")
 	for _, tt := range []struct {
 		name, stderr string
@@ -140,7 +140,7 @@ func TestReplayUsage(t *testing.T) {
 	}{
 		{"no file", "FILE is missing", 2, []string{"replay"}},
 		{"no such file", "no such file", 2, []string{"replay", filepath.Join(t.TempDir(), "x.csv")}},
-		{"no trace's name", "must end in .jsonl or .csv", 2, []string{"replay", bad}},
+		{"no trace's name", "must end in .jsonl, .csv, .tsv or .txt", 2, []string{"replay", bad}},
 		{"an empty table", empty + ": line 1: the header is missing", 1, []string{"replay", empty}},
 		{"speed 0", `--speed "0": use a number above 0, or max`, 2, []string{"replay", empty, "--speed", "0"}},
 		{"speed below 0", `--speed "-1"`, 2, []string{"replay", empty, "--speed=-1"}},

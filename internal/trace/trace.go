@@ -2,7 +2,8 @@
 // what or how much was said. A trace is read as a stream, line by line.
 //
 // A .jsonl file has one object per line, a .csv file has a header that names its
-// columns; either may be gzipped, with .gz added. The fields are
+// columns. So has a .tsv or .txt file, as spreadsheets name those with tabs. Each may be
+// gzipped, with .gz added. The fields are
 //
 //	t_ms    when, in milliseconds since any moment
 //	room    where
@@ -44,7 +45,7 @@ type Message struct {
 }
 
 // ErrFormat: the file's name does not end like that of a trace.
-var ErrFormat = errors.New("trace: the name must end in .jsonl or .csv, or in .gz behind one of them")
+var ErrFormat = errors.New("trace: the name must end in .jsonl, .csv, .tsv or .txt, or in .gz behind one of them")
 
 // maxLine bounds a line of JSON: a byte of text takes six at most.
 const maxLine = 6*wire.MaxPayload + 4<<10
@@ -58,7 +59,8 @@ type Reader struct {
 func NewReader(name string, r io.Reader) (*Reader, error) {
 	plain, zipped := strings.CutSuffix(strings.ToLower(name), ".gz")
 	format := filepath.Ext(plain)
-	if format != ".jsonl" && format != ".csv" {
+	columns := format == ".csv" || format == ".tsv" || format == ".txt"
+	if !columns && format != ".jsonl" {
 		return nil, fmt.Errorf("%s: %w", name, ErrFormat)
 	}
 	if zipped {
@@ -69,7 +71,7 @@ func NewReader(name string, r io.Reader) (*Reader, error) {
 		r = unzipped
 	}
 	r = readText(r)
-	if format == ".csv" {
+	if columns {
 		return newCSV(r)
 	}
 	return newJSON(r), nil

@@ -100,6 +100,8 @@ func TestAsSaved(t *testing.T) {
 		{"capitals at the end of the name", "X.CSV", columns},
 		{"capitals at the end of the other name", "X.JsonL", objects},
 		{"UTF-16 with tabs", "x.csv", utf16(unicode.LittleEndian, unicode.UseBOM, tabs)},
+		{"Excel's Unicode text", "x.txt", utf16(unicode.LittleEndian, unicode.UseBOM, tabs)},
+		{"tabs", "x.tsv", tabs},
 		{"UTF-16, big endian", "x.csv", utf16(unicode.BigEndian, unicode.UseBOM, columns)},
 		{"UTF-16 without a mark", "x.csv", utf16(unicode.LittleEndian, unicode.IgnoreBOM, columns)},
 		{"big endian without a mark", "x.jsonl", utf16(unicode.BigEndian, unicode.IgnoreBOM, objects)},
@@ -189,7 +191,7 @@ func TestErrorsNameTheLine(t *testing.T) {
 }
 
 func TestNewReaderRefuses(t *testing.T) {
-	for _, name := range []string{"x", "x.txt", "x.json.gz", "x.gz", "jsonl"} {
+	for _, name := range []string{"x", "x.xlsx", "x.json.gz", "x.gz", "jsonl"} {
 		if _, err := NewReader(name, strings.NewReader("")); !errors.Is(err, ErrFormat) {
 			t.Errorf("NewReader(%s) = %v, want ErrFormat", name, err)
 		}
