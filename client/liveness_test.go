@@ -317,6 +317,7 @@ func TestKnocks(t *testing.T) {
 		{"after half the time", true, knockAfter / 2, 0, false, knockAfter / 2},
 		{"after the time", true, knockAfter, 0, true, knockAfter},
 		{"having knocked", true, knockAfter, knockAfter, false, knockAfter},
+		{"early enough to go on within a second", true, 750 * time.Millisecond, 0, true, knockAfter},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := silence{now: tt.now, reading: tt.reading, longest: maxSilence}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -121,5 +122,30 @@ func TestClock(t *testing.T) {
 				at += s.lasts + clockCheck
 			}
 		})
+	}
+}
+
+// TestLoneClockWarns: no other node can correct the clock of a single one, so its log must tell what happens.
+func TestLoneClockWarns(t *testing.T) {
+	var log strings.Builder
+	c, at := newAClock(1, nil), time.Duration(0)
+	c.log = slog.New(slog.NewTextHandler(&log, nil))
+	for i, s := range []struct {
+		lasts, own time.Duration
+		want       string // the only line, if any
+	}{
+		{time.Minute, 0, ""},
+		{3 * time.Second, time.Hour, `level=WARN msg="clock jumped: message times ignore it unless it lasts" ahead_by=1h0m0s`},
+		{time.Minute, 0, `level=INFO msg="clock is correct again"`},
+		{3 * time.Second, time.Hour, `level=WARN msg="clock jumped`},
+		{time.Minute, time.Hour, `level=WARN msg="clock jump has lasted: message times follow it now" ahead_by=1h0m0s`},
+	} {
+		log.Reset()
+		c.own = s.own
+		c.at(at, at+s.lasts)
+		if got := log.String(); !strings.Contains(got, s.want) || strings.Count(got, "\n") != min(len(s.want), 1) {
+			t.Errorf("step %d: the log has %q, want %q", i+1, got, s.want)
+		}
+		at += s.lasts + clockCheck
 	}
 }
