@@ -30,7 +30,10 @@ func newReplay(a *app) *cobra.Command {
 summary. FILE ends in .jsonl, or for columns in .csv, .tsv or .txt; .gz may follow.
 The fields are t_ms, room, author, and text or bytes (the number of filler bytes).
 Each message carries its author as publisher name. Columns may be separated by
-commas, semicolons or tabs; the text is UTF-8 or UTF-16.`,
+commas, semicolons or tabs; the text is UTF-8 or UTF-16. Quotes work as in CSV, also
+between tabs. Room names count as they are written, spaces included.
+
+A bad line ends the replay. The messages before it stay published.`,
 		Example: `  roomlog replay testdata/traces/irc-ubuntu.jsonl.gz --speed max
   roomlog replay testdata/traces/live-stream.csv.gz --speed 60 --rooms-prefix trial/`,
 		Args: oneArg("FILE"),

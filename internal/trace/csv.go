@@ -20,6 +20,7 @@ type table struct {
 	rows   *csv.Reader
 	column map[string]int // by field
 	width  int            // columns of the header
+	lacks  error          // names a column that is missing; a table without rows needs none
 }
 
 func newCSV(r io.Reader) (*Reader, error) {
@@ -60,7 +61,9 @@ func (t *table) readHeader() error {
 	for len(t.column) == 0 {
 		header, err := t.rows.Read()
 		if errors.Is(err, io.EOF) {
-			return errors.New("line 1: the header is missing: it names the columns, t_ms and room among them")
+			return errors.New("line 1: the header is missing: no row has a column called t_ms")
+		} else if errors.Is(err, csv.ErrBareQuote) {
+			continue // a title
 		} else if err != nil {
 			return csvError(err)
 		}
@@ -77,6 +80,14 @@ func (t *table) readHeader() error {
 			t.column[name] = i
 		}
 	}
+	line, _ := t.rows.FieldPos(0)
+	has := func(name string) bool { _, ok := t.column[name]; return ok }
+	switch {
+	case !has("room"):
+		t.lacks = fmt.Errorf("line %d: no column is called room", line)
+	case !has("text") && !has("bytes"):
+		t.lacks = fmt.Errorf("line %d: no column is called text or bytes", line)
+	}
 	return nil
 }
 
@@ -88,6 +99,9 @@ func (t *table) next() (Message, error) {
 	}
 	if err != nil {
 		return Message{}, csvError(err)
+	}
+	if t.lacks != nil {
+		return Message{}, t.lacks
 	}
 	line, _ := t.rows.FieldPos(0)
 	if len(row) < t.width || !isBlank(row[t.width:]) {
@@ -106,6 +120,9 @@ func isBlank(row []string) bool {
 
 // csvError returns io.EOF unchanged; a ParseError already names its line.
 func csvError(err error) error {
+	if errors.Is(err, csv.ErrQuote) || errors.Is(err, csv.ErrBareQuote) {
+		return fmt.Errorf(`%w: put quotes around the whole field, and write each " in it as ""`, err)
+	}
 	if errors.Is(err, io.EOF) || errors.As(err, new(*csv.ParseError)) {
 		return err
 	}

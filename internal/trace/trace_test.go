@@ -111,6 +111,7 @@ func TestAsSaved(t *testing.T) {
 		{"spaces behind commas", "x.csv", strings.NewReplacer(",", ", ", "a, b", "a, b").Replace(columns)},
 		{"empty rows", "x.csv", strings.ReplaceAll(columns, "\n", "\n\n,,,\n  \n")},
 		{"a title", "x.csv", "Chat of Monday\n\n" + columns},
+		{"a title with quotes", "x.csv", "Chat of \"Monday\"\n" + columns},
 		{"empty fields at the end", "x.csv", strings.ReplaceAll(columns, "\n", ",,\n")},
 		{"carriage returns", "x.csv", strings.ReplaceAll(columns, "\n", "\r")},
 		{"carriage returns behind JSON", "x.jsonl", strings.ReplaceAll(objects, "\n", "\r")},
@@ -176,7 +177,12 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"no header", "x.csv", "0,a,b\n", "line 1: the header is missing"},
 		{"another code page", "x.csv", "t_ms,room,text\n0,a,b\n1,a,gr\xfc\xdfe\n", "line 3: text: character 3: byte 0xfc is not UTF-8: save the file as UTF-8"},
 		{"another code page in JSON", "x.jsonl", ok + "{\"t_ms\": 0, \"room\": \"a\", \"text\": \"\xfc\"}", "line 2: character 35: byte 0xfc is not UTF-8"},
-		{"no column for the room", "x.csv", "t_ms,bytes\n0,1\n", "line 2: room is missing"},
+		{"no column for the room", "x.csv", "t_ms,bytes\n0,1\n", "line 1: no column is called room"},
+		{"no column for the text", "x.csv", "Monday\nt_ms,room,message\n0,a,b\n", "line 2: no column is called text or bytes"},
+		{"no column for the time", "x.csv", "time;room;text\n0;a;b\n", "no row has a column called t_ms"},
+		{"prose", "x.txt", "He said \"hello\" to me.\n", "line 1: the header is missing"},
+		{"a quote at the beginning", "x.tsv", "t_ms\troom\ttext\n0\ta\t\"hi\" she said\n", `line 2, column 8: extraneous or missing " in quoted-field: put quotes`},
+		{"a quote in the middle", "x.csv", "t_ms,room,text\n0,a,say \"hi\"\n", `line 2, column 9: bare " in non-quoted-field: put quotes`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r, err := NewReader(tt.file, strings.NewReader(tt.text))
