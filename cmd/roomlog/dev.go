@@ -32,7 +32,8 @@ directories are removed.
 
 A node that dies stays down, unless --restart is given. "roomlog serve --config
 DIR/n1/config.yaml" starts it again, and it then keeps running when dev ends. The
-output of a node is in DIR/n1/log.`,
+output of a node is in DIR/n1/log. To try the loss of a disk, remove everything in
+DIR/n1 except config.yaml and the .pem files.`,
 		Example: `  roomlog dev
   roomlog dev --nodes 5
   roomlog dev --data /tmp/cluster --nodes 1 --base-port 0`,
