@@ -20,18 +20,21 @@ func TestPresence(t *testing.T) {
 	if got, err := asks.Presence(ctx, "lobby", true); err != nil || got.Clients != 0 || got.Users != 0 || len(got.Readers) != 0 {
 		t.Errorf("%+v, %v, want nobody", got, err)
 	}
-	reading, leave := context.WithCancel(ctx)
 	names := []string{"", "anna", "ben", "ben", "cleo"}
-	for i, name := range names {
-		cl, err := client.Dial(ctx, []string{c.Addr(c.names[i%3])}, client.WithTLS(c.TLS()), client.WithToken(Token), client.WithName(name))
-		c.must(err)
-		t.Cleanup(func() { cl.Close() })
-		for range 2 { // subscriptions of a client count once
-			go func() {
-				for range cl.Subscribe(reading, "lobby") {
-				}
-			}()
+	enter := func() (leave func()) {
+		reading, leave := context.WithCancel(ctx)
+		for i, name := range names {
+			cl, err := client.Dial(ctx, []string{c.Addr(c.names[i%3])}, client.WithTLS(c.TLS()), client.WithToken(Token), client.WithName(name))
+			c.must(err)
+			t.Cleanup(func() { cl.Close() })
+			for range 2 { // subscriptions of a client count once
+				go func() {
+					for range cl.Subscribe(reading, "lobby") {
+					}
+				}()
+			}
 		}
+		return leave
 	}
 	var got client.Presence
 	present := func(n int) func() bool {
@@ -42,16 +45,26 @@ func TestPresence(t *testing.T) {
 			return got.Clients == n
 		}
 	}
-	c.Until("all readers are counted", present(len(names)))
-	var users []string
-	for _, r := range got.Readers {
-		if r.Client == "" {
-			t.Errorf("%+v has no name for the client", r)
+	// Readers leave a node that is slow or misses its leader. Then ben's clients may meet on one node, or a client
+	// may be counted on two for a moment, and the test begins again.
+	var leave func()
+	for try := 1; ; try++ {
+		leave = enter()
+		c.Until("all readers are counted", present(len(names)))
+		var users []string
+		for _, r := range got.Readers {
+			if r.Client == "" {
+				t.Errorf("%+v has no name for the client", r)
+			}
+			users = append(users, r.User)
 		}
-		users = append(users, r.User)
-	}
-	if slices.Sort(users); !slices.Equal(users, names) || got.Users != 5 {
-		t.Errorf("%+v, want %q, who are 5 users: ben is on two nodes", got, names)
+		if slices.Sort(users); slices.Equal(users, names) && got.Users == 5 {
+			break
+		} else if try == 5 {
+			t.Fatalf("%+v, want %q, who are 5 users: ben is on two nodes", got, names)
+		}
+		leave()
+		c.Until("nobody is left", present(0))
 	}
 	c.Until("all are counted without the list", func() bool { // a slow node is left out
 		counts, err := asks.Presence(ctx, "lobby", false)
