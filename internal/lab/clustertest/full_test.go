@@ -9,7 +9,6 @@ import (
 
 	"github.com/roomlog/roomlog/internal/node"
 	"github.com/roomlog/roomlog/transport/admin"
-	"github.com/roomlog/roomlog/transport/wire"
 )
 
 // TestFullDiskLeadsNothing: a node whose disk becomes nearly full hands over its partitions and
@@ -73,9 +72,7 @@ func TestFullDiskLeadsNothing(t *testing.T) {
 	if err := lead("n3"); !errors.Is(err, admin.ErrConflict) {
 		t.Errorf("transfer to n3: %v, want ErrConflict", err)
 	}
-	r := c.DialRaw("n3").Open(&wire.Subscribe{Room: c.roomOf(0), Next: 1})
-	r.Expect(wire.TypeSubscribed)
-	r.Expect(wire.TypeDeliver)
+	c.listen("n3", c.roomOf(0), 1)
 
 	full.Store(false)
 	c.Until("n3 is ready again", func() bool { return n3.Ready() == nil })

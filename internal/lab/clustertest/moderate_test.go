@@ -11,6 +11,7 @@ import (
 	"github.com/roomlog/roomlog/client"
 	"github.com/roomlog/roomlog/partition"
 	"github.com/roomlog/roomlog/transport/rights"
+	"github.com/roomlog/roomlog/transport/wire"
 )
 
 // awaitLevel waits until messages can be redacted.
@@ -152,6 +153,20 @@ func TestRestartedNodeShowsNothingRedacted(t *testing.T) {
 	}
 	c.must(cl.Flush(ctx))
 	c.must(cl.Redact(ctx, "lobby", 1))
+	for _, name := range c.Names() { // a reader that is sent away must not meet a follower that is behind
+		if name != away {
+			c.Until(name+" has heard of it", func() bool {
+				raw := c.DialRaw(name)
+				defer raw.Close()
+				r := raw.Open(&wire.Subscribe{Room: "lobby", Next: 1})
+				if typ, _, _ := r.Next(); typ != wire.TypeSubscribed {
+					return false
+				}
+				typ, _, _ := r.Next()
+				return typ == wire.TypeGap
+			})
+		}
+	}
 	c.Run(away)
 	for began := time.Now(); time.Since(began) < time.Second; {
 		reader := c.Client("", away)

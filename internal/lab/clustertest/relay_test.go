@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -325,13 +326,15 @@ func TestRelaySurvivesItsNode(t *testing.T) {
 		}
 	}
 	upstream := func() string {
-		for _, name := range c.names {
-			if room, err := c.Node(name).Room("lobby"); err == nil && room.Subscribers > 0 {
-				return name
-			}
-		}
-		t.Fatal("the relay reads from no node")
-		return ""
+		var serving []string
+		c.Until("the relay reads from one node", func() bool { // it may just be moving
+			serving = slices.DeleteFunc(slices.Clone(c.names), func(name string) bool {
+				room, err := c.Node(name).Room("lobby")
+				return err != nil || room.Subscribers == 0
+			})
+			return len(serving) == 1
+		})
+		return serving[0]
 	}
 	for range 2 {
 		publish(20)

@@ -111,21 +111,29 @@ func TestTracing(t *testing.T) {
 	for _, name := range c.Names() {
 		c.listen(name, room, 1)
 	}
-	publish()
-
-	leader := c.Leader(room)
+	// A reader that was redirected gets a message as history, without a span. So any later message will do.
+	var spans []collected
+	last, next := int64(1), time.Now()
+	c.Until("all spans of a message are there", func() bool {
+		if !time.Now().Before(next) {
+			publish()
+			last, next = last+1, time.Now().Add(5*time.Second)
+		}
+		for seq := last; seq > 1; seq-- {
+			if spans = to.of(room, seq); len(spans) >= 7+3+3 {
+				return true
+			}
+		}
+		return false
+	})
+	root := spans[slices.IndexFunc(spans, func(s collected) bool { return s.name == "publish" })]
+	leader := root.node
 	want := map[string]string{leader: strings.Join(stages, " ")}
 	for _, name := range c.Names() {
 		if name != leader {
 			want[name] = "append apply write"
 		}
 	}
-	var spans []collected
-	c.Until("all spans of a message are there", func() bool {
-		spans = to.of(room, 2)
-		return len(spans) >= 7+3+3
-	})
-	root := spans[slices.IndexFunc(spans, func(s collected) bool { return s.name == "publish" })]
 	for _, name := range c.Names() {
 		var names []string
 		end := uint64(0)
