@@ -38,8 +38,7 @@ func isolate(t *testing.T, more int) *isolated {
 			t.Fatal(got)
 		}
 	}
-	c.reader = raw.Open(&wire.Subscribe{Room: "r", Next: 1})
-	c.reader.Expect(wire.TypeSubscribed)
+	c.reader = raw.Subscribe("r", 1)
 	if got := c.reader.delivered(); got != "1 first" {
 		t.Fatal(got)
 	}
@@ -100,8 +99,7 @@ func TestLongControlServeBeyondCommit(t *testing.T) {
 	c.must(err)
 	if typ == wire.TypeRedirect { // the leader was alone for too long to serve readers
 		c.WaitReady()
-		c.reader = c.DialRaw(c.leader).Open(&wire.Subscribe{Room: "r", Next: 2})
-		c.reader.Expect(wire.TypeSubscribed)
+		c.reader = c.DialRaw(c.leader).Subscribe("r", 2)
 		body = c.reader.Expect(wire.TypeDeliver)
 	}
 	if got := c.reader.firstIn(body); got != "2 other" {
@@ -123,8 +121,7 @@ func TestLongControlLeaderCounter(t *testing.T) {
 		t.Errorf("the message after seq 2 has seq %d", r.Seq)
 	}
 	for _, name := range c.Names() {
-		s := c.DialRaw(name).Open(&wire.Subscribe{Room: "r", Next: 3})
-		s.Expect(wire.TypeSubscribed)
+		s := c.DialRaw(name).Subscribe("r", 3)
 		if got := s.delivered(); got != fmt.Sprintf("%d third", r.Seq) {
 			t.Errorf("%s delivers %q, but the ack said seq %d", name, got, r.Seq)
 		}

@@ -68,8 +68,7 @@ func (d *onDisks) goesOnDuringStall(publisher string) bool {
 func (d *onDisks) redirected(node, room string) <-chan struct{} {
 	d.tb.Helper()
 	raw := d.DialRaw(node)
-	stream := raw.Open(&wire.Subscribe{Room: room, Next: 1})
-	stream.Expect(wire.TypeSubscribed)
+	stream := raw.Subscribe(room, 1)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

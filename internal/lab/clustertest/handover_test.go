@@ -225,9 +225,8 @@ func TestDrainedServesWhoStays(t *testing.T) {
 	drained := c.Names()[0]
 	raw, last := c.DialRaw(drained), uint64(0)
 	var reader *RawStream
-	subscribe := func() { reader = raw.Open(&wire.Subscribe{Room: "lobby", Next: last + 1}) }
+	subscribe := func() { reader = raw.Subscribe("lobby", last+1) }
 	subscribe()
-	reader.Expect(wire.TypeSubscribed)
 	receive := func(seq uint64) {
 		t.Helper()
 		for last < seq {
@@ -236,15 +235,13 @@ func TestDrainedServesWhoStays(t *testing.T) {
 			case wire.TypeDeliver:
 				c.must(wire.ParseDeliver(body, &d))
 				last = d.First
-			case wire.TypeSubscribed:
 			case wire.TypeRedirect:
 				away, err := wire.ParseRedirect(body)
 				c.must(errors.Join(err, ctx.Err()))
 				if away.Reason == fanout.ErrStopping.Error() {
 					t.Fatal("the drained node sends its reader away")
 				}
-				time.Sleep(20 * time.Millisecond) // it misses its leader for a moment
-				subscribe()
+				subscribe() // it missed its leader for a moment
 			default:
 				t.Fatalf("received %v, %v", typ, err)
 			}
@@ -286,7 +283,6 @@ func TestDrainedServesWhoStays(t *testing.T) {
 		c.WaitReady()
 		raw, stopped = c.DialRaw(drained), make(chan struct{})
 		subscribe()
-		reader.Expect(wire.TypeSubscribed)
 		go stop()
 		typ, _, err = reader.Next()
 		<-stopped

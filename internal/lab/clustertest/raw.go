@@ -90,6 +90,25 @@ func (r *Raw) Open(first wire.Frame) *RawStream {
 	return s
 }
 
+// Subscribe opens a subscription. A node that misses its leader for a moment sends readers away,
+// so Subscribe asks until the node accepts.
+func (r *Raw) Subscribe(room string, next uint64) (s *RawStream) {
+	r.tb.Helper()
+	until(r.tb, "the node accepts a reader of "+room, func() bool {
+		s = r.Open(&wire.Subscribe{Room: room, Next: next})
+		typ, _, err := s.Next()
+		if err != nil {
+			r.tb.Fatal(err)
+		}
+		if typ != wire.TypeSubscribed {
+			s.CancelRead(0)
+			s.Close()
+		}
+		return typ == wire.TypeSubscribed
+	})
+	return s
+}
+
 // Close drops the connection at once.
 func (r *Raw) Close() { r.conn.CloseWithError(0, "") }
 

@@ -14,7 +14,6 @@ import (
 	"github.com/roomlog/roomlog/partition/drift"
 	"github.com/roomlog/roomlog/raftlog/vfs"
 	"github.com/roomlog/roomlog/transport/admin"
-	"github.com/roomlog/roomlog/transport/wire"
 )
 
 // The delays are far longer than those of a busy machine, and longer than the drift objective of
@@ -251,7 +250,5 @@ func (c *Cluster) readSlowly(node, room string) {
 	c.tb.Helper()
 	info, err := c.Client("").Room(c.tb.Context(), room)
 	c.must(err)
-	r := c.DialStingy(node)
-	str := r.Open(&wire.Subscribe{Room: room, Next: info.Last + 1})
-	str.Expect(wire.TypeSubscribed)
+	c.DialStingy(node).Subscribe(room, info.Last+1)
 }

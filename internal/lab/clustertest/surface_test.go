@@ -231,7 +231,7 @@ func (s *surface) traffic() {
 	leader := s.Leader("café")
 	for _, n := range s.Layout().Nodes {
 		raw := s.DialRaw(n.Name)
-		raw.Open(&wire.Subscribe{Room: "lobby", Next: 500}).Expect(wire.TypeSubscribed)
+		raw.Subscribe("lobby", 500)
 		if n.Name != leader {
 			raw.Publish(wire.SessionID{9}, true, 1, "café", "not here")
 		}
@@ -239,7 +239,7 @@ func (s *surface) traffic() {
 	n1 := s.Layout().Nodes[0]
 	stingy := &quic.Config{InitialStreamReceiveWindow: 2 << 10, MaxStreamReceiveWindow: 2 << 10}
 	slow := dialRaw(s.tb, n1.Listen, s.Layout().Token, s.TLS, stingy)
-	slow.Open(&wire.Subscribe{Room: "café", Next: 1}).Expect(wire.TypeSubscribed)
+	slow.Subscribe("café", 1)
 
 	_, err := client.Dial(s.tb.Context(), []string{n1.Listen}, client.WithTLS(s.TLS), client.WithToken("wrong"))
 	if !errors.Is(err, client.ErrDenied) {
