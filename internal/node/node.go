@@ -87,7 +87,7 @@ type Node struct {
 
 	ctx    context.Context // ends when the node stops
 	cancel context.CancelFunc
-	tasks  sync.WaitGroup
+	tasks  tasks
 
 	staying  context.Context // ends before ctx: then the node hands over everything and stops
 	stay     func()          // ends it
