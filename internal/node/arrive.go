@@ -49,6 +49,9 @@ func (n *Node) clearInvited(ctx context.Context, inv invitation) error {
 		return fmt.Errorf("%s is still joining", n.cfg.Name)
 	}
 	defer n.control.opening.lock(inv.Group)()
+	if err := n.ctx.Err(); err != nil { // the node may have unlocked its data directory
+		return err
+	}
 	if err := n.adopt(inv.State); err != nil {
 		return err
 	}

@@ -18,6 +18,15 @@ func (n *Node) LateClear(ctx context.Context, group uint32, to string) (send fun
 	return func() error { return n.questions.post(ctx, to, "/clear", inv, nil) }, err
 }
 
+// ClearWithNews answers the first request of an invitation that brings a newer state of the cluster.
+// It reports whether the node took that state.
+func (n *Node) ClearWithNews(ctx context.Context) (taken bool, err error) {
+	news := *n.state()
+	news.Version++
+	err = n.clearInvited(ctx, invitation{State: &news})
+	return n.state().Version == news.Version, err
+}
+
 // AskOlder asks a node as if it had an earlier version.
 func (n *Node) AskOlder(ctx context.Context, node string) (overview.Part, error) {
 	for _, p := range n.network.Status() {

@@ -1,6 +1,8 @@
 package node_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -45,5 +47,18 @@ func TestLateInvitation(t *testing.T) {
 	c.Until("n4 has a vote", func() bool { return holds("n4") && slices.Contains(c.Node("n4").Group(0).Members().Voters, "n4") })
 	if err := late(); err == nil || !holds("n4") {
 		t.Errorf("the late invitation ends with %v; n4 has a replica: %v", err, holds("n4"))
+	}
+}
+
+// TestStoppedNodeTakesNoInvitation: the answer to a request may run after the node has stopped. It must
+// not save the state that the request brings, because the data directory is no longer locked.
+func TestStoppedNodeTakesNoInvitation(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, 1, 1, nil)
+	n := c.Node("n1")
+	c.Until("the members can change", func() bool { return n.InitCluster(t.Context()) == nil })
+	c.Stop("n1")
+	if taken, err := n.ClearWithNews(t.Context()); taken || !errors.Is(err, context.Canceled) {
+		t.Errorf("the invitation ends with %v; the node took its state: %v", err, taken)
 	}
 }
