@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -28,17 +29,19 @@ func newCSV(r io.Reader) (*Reader, error) {
 	rows := csv.NewReader(text)
 	rows.ReuseRecord = true
 	rows.FieldsPerRecord = -1 // checked by next: rows may end in empty fields
-	rows.Comma, rows.TrimLeadingSpace = separator(text)
+	var titles int
+	rows.Comma, rows.TrimLeadingSpace, titles = separator(text)
 	t := &table{rows: rows, column: make(map[string]int)}
-	if err := t.readHeader(); err != nil {
+	if err := t.readHeader(titles); err != nil {
 		return nil, err
 	}
 	return &Reader{next: t.next}, nil
 }
 
 // separator finds the character between the columns, which is the one that makes t_ms a
-// column, and whether a space always follows it.
-func separator(text *bufio.Reader) (sep rune, spaced bool) {
+// column, and whether a space always follows it. titles is the number of lines before the
+// one with that column.
+func separator(text *bufio.Reader) (sep rune, spaced bool, titles int) {
 	head, _ := text.Peek(headBytes)
 	for line := range strings.Lines(string(head)) {
 		for _, sep := range ",;\t" {
@@ -46,24 +49,25 @@ func separator(text *bufio.Reader) (sep rune, spaced bool) {
 			isTime := func(cell string) bool { return columnName(strings.Trim(strings.TrimSpace(cell), `"`)) == "t_ms" }
 			if len(cells) > 1 && slices.ContainsFunc(cells, isTime) {
 				tight := func(cell string) bool { return !strings.HasPrefix(cell, " ") }
-				return sep, !slices.ContainsFunc(cells[1:], tight)
+				return sep, !slices.ContainsFunc(cells[1:], tight), titles
 			}
 		}
+		titles++
 	}
-	return ',', false
+	return ',', false, math.MaxInt
 }
 
 func columnName(cell string) string { return strings.ToLower(strings.TrimSpace(cell)) }
 
 // readHeader finds the row that names the columns. Titles may precede it, and a line that
 // some spreadsheets write: "sep=;".
-func (t *table) readHeader() error {
+func (t *table) readHeader(titles int) error {
 	for len(t.column) == 0 {
 		header, err := t.rows.Read()
 		if errors.Is(err, io.EOF) {
 			return errors.New("line 1: the header is missing: no row has a column called t_ms")
-		} else if errors.Is(err, csv.ErrBareQuote) {
-			continue // a title
+		} else if bad, ok := errors.AsType[*csv.ParseError](err); ok && bad.Line <= titles {
+			continue // a title need not be valid CSV
 		} else if err != nil {
 			return csvError(err)
 		}

@@ -111,6 +111,7 @@ func TestAsSaved(t *testing.T) {
 		{"spaces behind commas", "x.csv", strings.NewReplacer(",", ", ", "a, b", "a, b").Replace(columns)},
 		{"empty rows", "x.csv", strings.ReplaceAll(columns, "\n", "\n\n,,,\n  \n")},
 		{"a title", "x.csv", "Chat of Monday\n\n" + columns},
+		{"a title that begins with a quote", "x.csv", "\"Monday\" chat\n" + columns},
 		{"a title with quotes", "x.csv", "Chat of \"Monday\"\n" + columns},
 		{"empty fields at the end", "x.csv", strings.ReplaceAll(columns, "\n", ",,\n")},
 		{"carriage returns", "x.csv", strings.ReplaceAll(columns, "\n", "\r")},
@@ -182,6 +183,7 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"no column for the time", "x.csv", "time;room;text\n0;a;b\n", "no row has a column called t_ms"},
 		{"prose", "x.txt", "He said \"hello\" to me.\n", "line 1: the header is missing"},
 		{"a quote at the beginning", "x.tsv", "t_ms\troom\ttext\n0\ta\t\"hi\" she said\n", `line 2, column 8: extraneous or missing " in quoted-field: put quotes`},
+		{"a quote in the header", "x.csv", "Monday\nsize 5\",t_ms,room,text\n1,0,a,b\n", `line 2, column 7: bare " in non-quoted-field: put quotes`},
 		{"a quote in the middle", "x.csv", "t_ms,room,text\n0,a,say \"hi\"\n", `line 2, column 9: bare " in non-quoted-field: put quotes`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
