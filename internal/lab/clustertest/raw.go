@@ -97,12 +97,11 @@ func (r *Raw) Subscribe(room string, next uint64) (s *RawStream) {
 	until(r.tb, "the node accepts a reader of "+room, func() bool {
 		s = r.Open(&wire.Subscribe{Room: room, Next: next})
 		typ, _, err := s.Next()
-		if err != nil {
-			r.tb.Fatal(err)
-		}
-		if typ != wire.TypeSubscribed {
+		if typ == wire.TypeRedirect {
 			s.CancelRead(0)
 			s.Close()
+		} else if err != nil || typ != wire.TypeSubscribed {
+			r.tb.Fatalf("received %v, %v, want %v", typ, err, wire.TypeSubscribed)
 		}
 		return typ == wire.TypeSubscribed
 	})
