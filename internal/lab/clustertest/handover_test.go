@@ -235,13 +235,15 @@ func TestDrainedServesWhoStays(t *testing.T) {
 			case wire.TypeDeliver:
 				c.must(wire.ParseDeliver(body, &d))
 				last = d.First
+			case wire.TypeSubscribed:
 			case wire.TypeRedirect:
 				away, err := wire.ParseRedirect(body)
 				c.must(errors.Join(err, ctx.Err()))
 				if away.Reason == fanout.ErrStopping.Error() {
 					t.Fatal("the drained node sends its reader away")
 				}
-				subscribe() // it missed its leader for a moment
+				time.Sleep(20 * time.Millisecond) // it misses its leader for a moment
+				reader = raw.Open(&wire.Subscribe{Room: "lobby", Next: last + 1})
 			default:
 				t.Fatalf("received %v, %v", typ, err)
 			}
