@@ -19,6 +19,8 @@ import (
 	"golang.org/x/net/http/httpguts"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/roomlog/roomlog/transport/sockets"
 )
 
 // collector is where spans go, by OTLP over HTTP. It is an otlptrace.Client. The SDK's own one for
@@ -95,9 +97,14 @@ func headersFromEnv() (http.Header, error) {
 }
 
 // transport has limits of its own for a connection that is being made: it outlives the request that wanted it.
-func transport() *http.Transport {
+func transport(network sockets.Network) *http.Transport {
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		return network.Dial(ctx, addr)
+	}
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: patience}).DialContext,
+		Proxy: http.ProxyFromEnvironment, DialContext: dial,
 		TLSHandshakeTimeout: patience, IdleConnTimeout: time.Minute,
 	}
 }

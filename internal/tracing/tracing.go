@@ -19,6 +19,7 @@ import (
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace"
 
 	"github.com/roomlog/roomlog/partition"
+	"github.com/roomlog/roomlog/transport/sockets"
 )
 
 // Config says which messages are traced.
@@ -51,10 +52,10 @@ type Sender struct {
 }
 
 // New returns a Sender that is off until Configure is called.
-func New(node, version string, log *slog.Logger) *Sender {
+func New(node, version string, network sockets.Network, log *slog.Logger) *Sender {
 	s := &Sender{
 		log:   log,
-		http:  &http.Client{Transport: transport(), CheckRedirect: noRedirect},
+		http:  &http.Client{Transport: transport(network), CheckRedirect: noRedirect},
 		queue: make(chan partition.Trip, maxQueue),
 		spans: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Namespace: "roomlog", Name: "trace_spans_total", Help: "Spans of traced messages, by outcome.",

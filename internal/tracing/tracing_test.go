@@ -22,6 +22,7 @@ import (
 
 	"github.com/roomlog/roomlog/partition"
 	"github.com/roomlog/roomlog/partition/drift"
+	"github.com/roomlog/roomlog/transport/sockets"
 )
 
 // fakeCollector stands for the network and the collector.
@@ -62,7 +63,7 @@ func (f *fakeCollector) RoundTrip(r *http.Request) (*http.Response, error) {
 // open returns a Sender that sends to f, and a function that ends and awaits its Run.
 func open(f *fakeCollector) (s *Sender, log *bytes.Buffer, end func()) {
 	log = &bytes.Buffer{}
-	s = New("n1", "v1", slog.New(slog.NewTextHandler(log, nil)))
+	s = New("n1", "v1", sockets.OS{}, slog.New(slog.NewTextHandler(log, nil)))
 	s.http.Transport = f
 	s.Configure(Config{Endpoint: "http://collector:4318", Every: 1})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -220,7 +221,7 @@ func TestUntruthfulSuccess(t *testing.T) {
 func TestSilentTLS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var open atomic.Int64
-		s := New("n1", "v1", slog.New(slog.DiscardHandler))
+		s := New("n1", "v1", sockets.OS{}, slog.New(slog.DiscardHandler))
 		s.http.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {
 			ours, _ := net.Pipe()
 			open.Add(1)
@@ -318,7 +319,7 @@ func TestTurnedOff(t *testing.T) {
 // BenchmarkSpans turns what the leader tells about a message into spans, and sends them.
 func BenchmarkSpans(b *testing.B) {
 	f := &fakeCollector{answer: func(*http.Request) (int, error) { return http.StatusNoContent, nil }}
-	s := New("n1", "v1", slog.New(slog.DiscardHandler))
+	s := New("n1", "v1", sockets.OS{}, slog.New(slog.DiscardHandler))
 	s.http.Transport = f
 	s.Configure(Config{Endpoint: "http://collector:4318", Every: 1})
 	trip := copied(1)

@@ -1,0 +1,34 @@
+package udp
+
+import (
+	"errors"
+	"net"
+)
+
+// Socket is what clients and servers need from a UDP socket. *Conn implements it for the kernel's sockets, and an
+// in-memory network can implement it too.
+type Socket interface {
+	net.PacketConn
+	Tolerate()
+	DropKnocks() error
+	Buffers() (receive, send int, err error)
+}
+
+// NewSocket returns a Socket for c. If c is neither a *net.UDPConn nor a Socket, Tolerate does nothing, and DropKnocks
+// and Buffers return errors.ErrUnsupported. The caller still has to close c.
+func NewSocket(c net.PacketConn) Socket {
+	quiet()
+	switch c := c.(type) {
+	case *net.UDPConn:
+		return Wrap(c)
+	case Socket:
+		return c
+	}
+	return plain{c}
+}
+
+type plain struct{ net.PacketConn }
+
+func (plain) Tolerate()                  {}
+func (plain) DropKnocks() error          { return errors.ErrUnsupported }
+func (plain) Buffers() (int, int, error) { return 0, 0, errors.ErrUnsupported }
