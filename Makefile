@@ -7,7 +7,7 @@ SHELL := bash
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo devel)
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 APIDIFF := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
-RELEASED := f3eda3b
+RELEASED := f3eda3b 3356f98
 
 # The same flags everywhere: what one target has compiled serves the others.
 export GOFLAGS := $(strip $(GOFLAGS) -trimpath)
@@ -192,13 +192,21 @@ fmt-check:
 arrows:
 	go test -count=1 ./internal/lab/arrows
 
-api: # programs written for the client package of RELEASED compile: additions pass
-	@old=$$(mktemp -d); trap 'rm -rf "$$old"' EXIT; \
-	git archive $(RELEASED) | tar -xC "$$old" || { \
-		echo 'commit $(RELEASED) is not in the git history: "git fetch --unshallow" completes a shallow clone'; exit 1; }; \
-	(cd "$$old" && go run $(APIDIFF) -w client.api github.com/roomlog/roomlog/client); \
-	breaks=$$(go run $(APIDIFF) -incompatible "$$old/client.api" github.com/roomlog/roomlog/client); \
-	if [ -n "$$breaks" ]; then echo "package client breaks programs written for $(RELEASED):"; echo "$$breaks"; exit 1; fi
+# Programs written for a released commit must still compile, so only additions pass. The first release promises package
+# client, and later ones promise every importable package. Their commands and lab are deleted to save compiling them.
+api:
+	@tmp=$$(mktemp -d); trap 'rm -rf "$$tmp"' EXIT; \
+	GOBIN="$$tmp" go install $(APIDIFF); module=$$(go list -m); \
+	for commit in $(RELEASED); do \
+		mode=-m; path=$$module; \
+		if [ $$commit = $(firstword $(RELEASED)) ]; then mode=; path=$$module/client; fi; \
+		old="$$tmp/$$commit"; mkdir "$$old"; \
+		git archive $$commit | tar -xC "$$old" || { \
+			echo "commit $$commit is not in the git history: \"git fetch --unshallow\" completes a shallow clone"; exit 1; }; \
+		(cd "$$old" && rm -rf cmd internal/lab && "$$tmp/apidiff" $$mode -w api $$path); \
+		breaks=$$("$$tmp/apidiff" $$mode -incompatible "$$old/api" $$path 2>"$$tmp/log") || { cat "$$tmp/log"; exit 1; }; \
+		if [ -n "$$breaks" ]; then echo "these changes break programs written for $$commit:"; echo "$$breaks"; exit 1; fi; \
+	done
 
 chaos-short: build # faults against real processes, a short round
 	@mkdir -p out
