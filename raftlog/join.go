@@ -84,7 +84,7 @@ func Join(dir string, stable *StableStore, group uint32, leader string, end End)
 }
 
 func closedReplica(dir string, stable *StableStore, group uint32) *rebuild {
-	cfg := &Config{ID: group, Dir: dir, Stable: stable, FS: vfs.OS}
+	cfg := &Config{ID: group, Dir: dir, Stable: stable, FS: stable.fs}
 	return &rebuild{cfg: cfg, path: filepath.Join(dir, rebuildFile), stable: stable.group(group)}
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 
 	"github.com/roomlog/roomlog/internal/control"
@@ -99,7 +98,7 @@ func (n *Node) openHeld() error {
 	errs := make([]error, n.cfg.Partitions)
 	each(n.cfg.Partitions, func(id int) {
 		dir := n.data.partition(id)
-		if !onDisk(dir) || slices.Contains(n.cfg.Rebuild, id) {
+		if !onDisk(n.cfg.FS, dir) || slices.Contains(n.cfg.Rebuild, id) {
 			return
 		}
 		if errs[id] = n.openPartition(id); errors.Is(errs[id], raftlog.ErrLeft) { // the node ended while it removed the replica
@@ -140,7 +139,7 @@ func (n *Node) lacks(ctx context.Context, node string, group uint32) bool {
 }
 
 // onDisk reports whether a replica's folder has anything but unfinished files.
-func onDisk(dir string) bool {
-	names, err := os.ReadDir(dir)
-	return err == nil && slices.ContainsFunc(names, func(f os.DirEntry) bool { return !vfs.IsAside(f.Name()) })
+func onDisk(fsys vfs.FS, dir string) bool {
+	names, err := fsys.List(dir)
+	return err == nil && slices.ContainsFunc(names, func(name string) bool { return !vfs.IsAside(name) })
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/roomlog/roomlog/internal/control"
 	"github.com/roomlog/roomlog/partition"
 	"github.com/roomlog/roomlog/raftlog"
+	"github.com/roomlog/roomlog/raftlog/vfs"
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
@@ -104,7 +105,7 @@ type BackedCluster struct {
 
 // OpenBackup opens the backup of a cluster, or begins it in an empty folder.
 func OpenBackup(path string, of BackedCluster) (*BackupFolder, error) {
-	have, err := loadMembers(path)
+	have, err := loadMembers(vfs.OS, path)
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +132,7 @@ func OpenBackup(path string, of BackedCluster) (*BackupFolder, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, err
 	}
-	if err := saveMembers(path, membersOnDisk{Format: unfinishedFormat, State: state}); err != nil {
+	if err := saveMembers(vfs.OS, path, membersOnDisk{Format: unfinishedFormat, State: state}); err != nil {
 		return nil, err
 	}
 	b := new(BackupFolder)

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 func TestBegin(t *testing.T) {
@@ -97,7 +99,7 @@ func TestFoundersAgree(t *testing.T) {
 
 func openTestRegistry(t *testing.T, dir string, replicas int) *registry {
 	t.Helper()
-	r, err := openRegistry(dir, "a", []string{"a", "b", "c"}, 4, func() int { return replicas })
+	r, err := openRegistry(vfs.OS, dir, "a", []string{"a", "b", "c"}, 4, func() int { return replicas })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,8 +177,8 @@ func TestRegistryOfTheVersionBefore(t *testing.T) {
 // TestRegistryOfTheVersionBeforeInARebuild upgrades a node whose earlier version was interrupted.
 // It had just removed all replicas to rebuild them.
 func TestRegistryOfTheVersionBeforeInARebuild(t *testing.T) {
-	n := &Node{cfg: Config{Name: "a", DataDir: t.TempDir(), Members: map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}, Partitions: 2}}
-	n.data = &dataDir{path: n.cfg.DataDir}
+	n := &Node{cfg: Config{FS: vfs.OS, Name: "a", DataDir: t.TempDir(), Members: map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}, Partitions: 2}}
+	n.data = &dataDir{fs: vfs.OS, path: n.cfg.DataDir}
 	for id := range n.cfg.Partitions {
 		if err := os.MkdirAll(n.data.partition(id), 0o700); err != nil {
 			t.Fatal(err)
@@ -196,10 +198,10 @@ func TestRegistryOfTheVersionBeforeInARebuild(t *testing.T) {
 func TestRegistryIsNotWhatWasWritten(t *testing.T) {
 	for content, want := range map[string]string{"{": "is damaged", `{"format":9,"life":"0123456789abcdef0123456789abcdef"}`: "has format 9"} {
 		dir := t.TempDir()
-		if err := writeDurably(filepath.Join(dir, livesFile), []byte(content)); err != nil {
+		if err := writeDurably(vfs.OS, filepath.Join(dir, livesFile), []byte(content)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := openRegistry(dir, "a", []string{"a"}, 4, nil); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := openRegistry(vfs.OS, dir, "a", []string{"a"}, 4, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", content, err, want)
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/roomlog/roomlog/internal/control"
 	"github.com/roomlog/roomlog/raftlog"
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 // The control group is one more Raft group. Its state says who the members of the cluster are and
@@ -69,7 +69,7 @@ func controlFolder(data string) string { return filepath.Join(data, "raft", "con
 
 // openControl opens the control group's replica if this node has one.
 func (n *Node) openControl() error {
-	if !onDisk(n.controlDir()) {
+	if !onDisk(n.cfg.FS, n.controlDir()) {
 		return nil // the others will invite this node
 	}
 	err := n.startControl(nil)
@@ -79,7 +79,7 @@ func (n *Node) openControl() error {
 	case isDamage(err) && othersVote(n.cfg.Name, n.state()): // it has nothing that the others lack, and they make it anew
 		n.log.Warn("the replica of the control group is damaged and is put aside: the others bring a new one", "err", err)
 		aside := n.controlDir() + ".damaged"
-		return errors.Join(os.RemoveAll(aside), os.Rename(n.controlDir(), aside))
+		return errors.Join(vfs.RemoveAll(n.cfg.FS, aside), n.cfg.FS.Rename(n.controlDir(), aside))
 	}
 	return err
 }
@@ -196,7 +196,7 @@ func (n *Node) adopt(s *control.State) error {
 // saveState writes the state for the next start. The format comes last: a directory of that format without a list of
 // members cannot be opened before others have told them.
 func (n *Node) saveState(s *control.State) error {
-	if err := writeMembers(n.data.path, s); err != nil {
+	if err := writeMembers(n.cfg.FS, n.data.path, s); err != nil {
 		return err
 	}
 	return n.data.upgrade(managedFormat)

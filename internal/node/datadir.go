@@ -6,14 +6,17 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
+	"github.com/roomlog/roomlog/raftlog"
 	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
@@ -35,9 +38,13 @@ const (
 //	raft/        stable.db with all partitions' terms and votes, and a folder pNNNN
 //	             of each partition: log/ snapshots/ rooms/ FENCED REBUILD
 type dataDir struct {
+	fs         vfs.FS
+	inMemory   bool // see Config.InMemory
 	path       string
 	lock       *os.File
 	partitions int // of the cluster
+
+	upgrading sync.Mutex // held while upgrade reads and rewrites node.json
 }
 
 // identity is what must not change between two starts with the same data directory.
@@ -51,33 +58,51 @@ type identity struct {
 	anew bool // what the directory says about a cluster does not count: it has never belonged to one
 }
 
+// openDataDir locks a directory of the operating system's file system, and checks its identity.
 func openDataDir(path string, want identity) (*dataDir, error) {
-	if err := vfs.OS.MkdirAll(filepath.Join(path, "raft")); err != nil {
-		return nil, fmt.Errorf("data directory: %w", err)
-	}
-	lock, err := os.OpenFile(filepath.Join(path, "LOCK"), os.O_RDWR|os.O_CREATE, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("data directory: %w", err)
-	}
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		pid, _ := os.ReadFile(lock.Name())
-		lock.Close()
-		return nil, fmt.Errorf("data directory %s is in use by process %s; stop that or name another directory",
-			path, strings.TrimSpace(string(pid)))
-	}
-	d := &dataDir{path: path, lock: lock}
-	err = errors.Join(lock.Truncate(0), d.check(want))
-	if err == nil {
-		_, err = lock.WriteAt(fmt.Appendf(nil, "%d\n", os.Getpid()), 0)
-	}
-	if err != nil {
-		d.close()
+	d := &dataDir{fs: vfs.OS, path: path}
+	if err := d.open(want); err != nil {
 		return nil, err
 	}
 	return d, nil
 }
 
-func (d *dataDir) close() error { return unlock(d.lock) }
+// open creates the directory if necessary, locks it, and checks its identity.
+func (d *dataDir) open(want identity) error {
+	if err := d.fs.MkdirAll(filepath.Join(d.path, "raft")); err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	if d.inMemory {
+		return d.check(want)
+	}
+	lock, err := os.OpenFile(filepath.Join(d.path, "LOCK"), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		pid, _ := os.ReadFile(lock.Name())
+		lock.Close()
+		return fmt.Errorf("data directory %s is in use by process %s; stop that or name another directory",
+			d.path, strings.TrimSpace(string(pid)))
+	}
+	err = errors.Join(lock.Truncate(0), d.check(want))
+	if err == nil {
+		_, err = lock.WriteAt(fmt.Appendf(nil, "%d\n", os.Getpid()), 0)
+	}
+	if err != nil {
+		unlock(lock)
+		return err
+	}
+	d.lock = lock
+	return nil
+}
+
+func (d *dataDir) close() error {
+	if d.inMemory {
+		return nil
+	}
+	return unlock(d.lock)
+}
 
 // unlock gives up a lock. A child that is just being started may have a copy of the file for a moment, so closing it
 // is not enough.
@@ -92,7 +117,7 @@ func (d *dataDir) check(want identity) error {
 		want.Format = managedFormat
 	}
 	name := filepath.Join(d.path, "node.json")
-	data, err := os.ReadFile(name)
+	data, err := readFile(d.fs, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return d.write(want)
 	} else if err != nil {
@@ -137,13 +162,15 @@ func (d *dataDir) write(first identity) error {
 	if err != nil {
 		return err
 	}
-	return writeDurably(filepath.Join(d.path, "node.json"), append(data, '\n'))
+	return writeDurably(d.fs, filepath.Join(d.path, "node.json"), append(data, '\n'))
 }
 
 // upgrade raises the format in node.json.
 func (d *dataDir) upgrade(format int) error {
+	d.upgrading.Lock()
+	defer d.upgrading.Unlock()
 	name := filepath.Join(d.path, "node.json")
-	data, err := os.ReadFile(name)
+	data, err := readFile(d.fs, name)
 	if err != nil {
 		return err
 	}
@@ -155,7 +182,7 @@ func (d *dataDir) upgrade(format int) error {
 	if data, err = json.MarshalIndent(have, "", "  "); err != nil {
 		return err
 	}
-	return writeDurably(name, append(data, '\n'))
+	return writeDurably(d.fs, name, append(data, '\n'))
 }
 
 func listOrNone(names []string) string {
@@ -182,11 +209,11 @@ func formatError(path string, format int) error {
 // resetKey returns the directory's key for stateless resets. It creates the key first if necessary.
 func (d *dataDir) resetKey() (key [32]byte, err error) {
 	name := filepath.Join(d.path, "reset.key")
-	data, err := os.ReadFile(name)
+	data, err := readFile(d.fs, name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		rand.Read(key[:])
-		return key, writeDurably(name, key[:])
+		return key, writeDurably(d.fs, name, key[:])
 	case err != nil:
 		return key, err
 	case len(data) != len(key):
@@ -201,24 +228,23 @@ func (d *dataDir) partition(id int) string {
 	return filepath.Join(d.path, "raft", fmt.Sprintf("p%04d", id))
 }
 
-// writeDurably writes a file atomically: after a crash it is complete or not there.
-func writeDurably(name string, data []byte) error {
-	var tmp *os.File
-	err := vfs.Outlast(func() (err error) {
-		tmp, err = os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*")
+// openStable opens the store of terms and votes.
+func (d *dataDir) openStable() (*raftlog.StableStore, error) {
+	if d.inMemory {
+		return raftlog.OpenPlainStable(d.fs, d.stable())
+	}
+	return raftlog.OpenStable(d.stable())
+}
+
+// maxFileSize limits the files that readFile reads. The largest, members.json, is far smaller.
+const maxFileSize = 1 << 30
+
+func readFile(fsys vfs.FS, name string) ([]byte, error) { return vfs.ReadFile(fsys, name, maxFileSize) }
+
+// writeDurably replaces a file atomically. Only one goroutine at a time may write a given file.
+func writeDurably(fsys vfs.FS, name string, data []byte) error {
+	return vfs.WriteFile(fsys, name, func(w io.Writer) error {
+		_, err := w.Write(data)
 		return err
 	})
-	if err != nil {
-		return err
-	}
-	_, err = tmp.Write(data)
-	err = errors.Join(err, tmp.Sync(), tmp.Close())
-	if err == nil {
-		err = os.Rename(tmp.Name(), name)
-	}
-	if err != nil {
-		os.Remove(tmp.Name())
-		return err
-	}
-	return vfs.OS.SyncDir(filepath.Dir(name))
 }

@@ -6,9 +6,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
+	"github.com/roomlog/roomlog/internal/lab/crashfs"
 	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
@@ -155,5 +157,28 @@ func TestDataDirIsDurable(t *testing.T) {
 	defer d.close()
 	if want := []string{filepath.Join(path, "raft")}; !slices.Equal(seen.made, want) {
 		t.Errorf("created durably: %q, want %q", seen.made, want)
+	}
+}
+
+// A partition's feature level can rise while the cluster switches to dynamic membership. Each of the two upgrades the
+// format, and the higher format must win.
+func TestConcurrentUpgrades(t *testing.T) {
+	for range 200 {
+		d := &dataDir{fs: crashfs.New(), inMemory: true, path: "/data"}
+		if err := d.open(identity{Node: "n1", Members: map[string]string{"n1": "n1:1"}}); err != nil {
+			t.Fatal(err)
+		}
+		var upgrades sync.WaitGroup
+		for _, format := range []int{guardFormat, managedFormat} {
+			upgrades.Go(func() {
+				if err := d.upgrade(format); err != nil {
+					t.Errorf("upgrade(%d) = %v", format, err)
+				}
+			})
+		}
+		upgrades.Wait()
+		if _, managed := known(d.fs, d.path); !managed {
+			t.Fatalf("node.json does not have format %d", managedFormat)
+		}
 	}
 }

@@ -49,7 +49,7 @@ func (n *Node) watchDepartures() {
 					n.closeLeft(id, p)
 				}
 			case at.IsZero():
-				if onDisk(n.data.partition(id)) {
+				if onDisk(n.cfg.FS, n.data.partition(id)) {
 					closed[id] = time.Now()
 				}
 			case (time.Since(at) >= cmp.Or(n.cfg.KeepLeft, time.Hour) || n.space.filling()) && n.hasLeft(uint32(id)):

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/roomlog/roomlog/raftlog"
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 // Fate is what becomes of a partition when its cluster is founded anew.
@@ -69,7 +70,7 @@ func (r *ManagedRefounding) Needed() (bool, error) {
 	left := map[string]raftlog.Remains{}
 	for _, s := range r.voters {
 		dir, group := s.Control()
-		if !onDisk(dir) {
+		if !onDisk(vfs.OS, dir) {
 			continue
 		}
 		m, err := raftlog.Remaining(dir, group, false)

@@ -7,8 +7,9 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"os"
 	"path/filepath"
+
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 // Clients connect to the address that they are told, and refuse a certificate without its
@@ -20,11 +21,11 @@ const excuseFile = "host-not-in-certificate"
 // excuseOldData allows this for clusters that were founded before checkHost existed. Their
 // data directories have no lives.json yet.
 func (n *Node) excuseOldData() error {
-	_, err := os.Stat(filepath.Join(n.data.path, livesFile))
-	if !errors.Is(err, fs.ErrNotExist) || n.replicasHeld() == 0 {
+	exists, err := vfs.Exists(n.cfg.FS, filepath.Join(n.data.path, livesFile))
+	if exists || err != nil || n.replicasHeld() == 0 {
 		return nil
 	}
-	return writeDurably(filepath.Join(n.data.path, excuseFile), nil)
+	return writeDurably(n.cfg.FS, filepath.Join(n.data.path, excuseFile), nil)
 }
 
 // nameOf returns the address with the host name of listen, if the certificate has that name but not the address that it
@@ -44,8 +45,8 @@ func nameOf(listen, bound string, cert tls.Certificate) string {
 
 // isExcused reports whether all clients check another name.
 func (n *Node) isExcused() bool {
-	_, err := os.Stat(filepath.Join(n.cfg.DataDir, excuseFile))
-	return err == nil
+	exists, err := vfs.Exists(n.cfg.FS, filepath.Join(n.cfg.DataDir, excuseFile))
+	return exists || errors.Is(err, fs.ErrPermission) // An operator may have created it as another user.
 }
 
 // namesHost reports whether the certificate has the host name that clients are told. An address or certificate
@@ -65,7 +66,7 @@ func (n *Node) checkHost(cert tls.Certificate, must bool) error {
 	excuse := filepath.Join(n.cfg.DataDir, excuseFile)
 	host, named := n.namesHost(cert)
 	if named {
-		os.Remove(excuse)
+		n.cfg.FS.Remove(excuse)
 		return nil
 	}
 	if must && !n.isExcused() {

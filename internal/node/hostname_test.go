@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/roomlog/roomlog/internal/certs"
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 func TestCheckHost(t *testing.T) {
@@ -45,8 +46,8 @@ func TestCheckHost(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			var log bytes.Buffer
 			n := &Node{
-				cfg: Config{Name: "n2", Members: tt.members, Cert: cert}, listen: tt.listen,
-				data: &dataDir{path: t.TempDir()}, log: slog.New(slog.NewTextHandler(&log, nil)),
+				cfg: Config{FS: vfs.OS, Name: "n2", Members: tt.members, Cert: cert}, listen: tt.listen,
+				data: &dataDir{fs: vfs.OS, path: t.TempDir()}, log: slog.New(slog.NewTextHandler(&log, nil)),
 			}
 			n.cfg.DataDir = n.data.path
 			excuse := filepath.Join(n.data.path, excuseFile)
@@ -80,7 +81,7 @@ func TestExcuseOldData(t *testing.T) {
 		{name: "of one that did not", files: []string{"raft/stable.db"}, excused: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			n := &Node{cfg: Config{Partitions: 1}, data: &dataDir{path: t.TempDir()}}
+			n := &Node{cfg: Config{FS: vfs.OS, Partitions: 1}, data: &dataDir{fs: vfs.OS, path: t.TempDir()}}
 			for _, f := range tt.files {
 				path := filepath.Join(n.data.path, f)
 				if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600)); err != nil {

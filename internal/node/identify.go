@@ -15,7 +15,7 @@ import (
 
 // openRegistry reads the identity of the data directory, or creates it.
 func (n *Node) openRegistry() (err error) {
-	n.lives, err = openRegistry(n.cfg.DataDir, n.cfg.Name, n.cfg.Voters(), n.cfg.Partitions, n.replicasHeld)
+	n.lives, err = openRegistry(n.cfg.FS, n.cfg.DataDir, n.cfg.Name, n.cfg.Voters(), n.cfg.Partitions, n.replicasHeld)
 	if err != nil && !(errors.Is(err, errLivesDamaged) && n.rebuildsAll()) { // a full rebuild creates a new one
 		return err
 	}
@@ -41,7 +41,7 @@ func (n *Node) beginsInRebuild() error {
 		return nil
 	}
 	for id := range n.cfg.Partitions {
-		if under, err := raftlog.Rebuilding(n.data.partition(id)); err != nil || !under {
+		if under, err := raftlog.RebuildingOn(n.cfg.FS, n.data.partition(id)); err != nil || !under {
 			return err
 		}
 	}
@@ -50,6 +50,9 @@ func (n *Node) beginsInRebuild() error {
 
 // replicasHeld returns the number of replicas in a data directory without identity.
 func (n *Node) replicasHeld() int {
+	if n.cfg.InMemory {
+		return 0 // Only earlier versions left replicas without lives.json, and they wrote real files.
+	}
 	held, err := raftlog.VerifyStable(n.data.stable())
 	if isDamage(err) {
 		return n.cfg.Partitions // opening them will report the damage

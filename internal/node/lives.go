@@ -9,11 +9,12 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 // A voter must not forget what it has acknowledged and for whom it has voted. So each data
@@ -61,6 +62,7 @@ func newLife() string {
 
 // registry keeps a lives in its file. It is safe for concurrent use.
 type registry struct {
+	fs     vfs.FS
 	path   string
 	self   string
 	voters []string
@@ -76,9 +78,9 @@ type registry struct {
 
 // openRegistry reads the file. If there is none, it creates one: for a new directory, or for
 // one that a version without lives has written and that already has replicas.
-func openRegistry(dir, self string, voters []string, partitions int, replicas func() int) (*registry, error) {
-	r := &registry{path: filepath.Join(dir, livesFile), self: self, voters: voters, claiming: make(chan struct{}, 1)}
-	data, err := os.ReadFile(r.path)
+func openRegistry(fsys vfs.FS, dir, self string, voters []string, partitions int, replicas func() int) (*registry, error) {
+	r := &registry{fs: fsys, path: filepath.Join(dir, livesFile), self: self, voters: voters, claiming: make(chan struct{}, 1)}
+	data, err := readFile(fsys, r.path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		first := lives{Life: newLife()}
@@ -139,7 +141,7 @@ func (r *registry) changeLocked(f func(*lives)) error {
 	if err != nil {
 		return err
 	}
-	if err := writeDurably(r.path, append(data, '\n')); err != nil {
+	if err := writeDurably(r.fs, r.path, append(data, '\n')); err != nil {
 		return err
 	}
 	r.lives = next

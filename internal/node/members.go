@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/roomlog/roomlog/internal/control"
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 // membersFile has the newest state of the control group that this node has seen. Without it the nodes
@@ -33,8 +33,8 @@ type membersOnDisk struct {
 }
 
 // readMembers returns nil for a cluster whose members are fixed.
-func readMembers(dir string) (*control.State, error) {
-	have, err := loadMembers(dir)
+func readMembers(fsys vfs.FS, dir string) (*control.State, error) {
+	have, err := loadMembers(fsys, dir)
 	switch {
 	case err != nil || have.Format != unfinishedFormat:
 	case isBackup(have.State):
@@ -48,9 +48,9 @@ func readMembers(dir string) (*control.State, error) {
 }
 
 // loadMembers reads the file as it is. If there is none, the State is nil.
-func loadMembers(dir string) (have membersOnDisk, err error) {
+func loadMembers(fsys vfs.FS, dir string) (have membersOnDisk, err error) {
 	name := filepath.Join(dir, membersFile)
-	data, err := os.ReadFile(name)
+	data, err := readFile(fsys, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return have, nil
 	} else if err != nil {
@@ -67,16 +67,16 @@ func loadMembers(dir string) (have membersOnDisk, err error) {
 	return have, nil
 }
 
-func writeMembers(dir string, s *control.State) error {
-	return saveMembers(dir, membersOnDisk{Format: membersFormat, State: s})
+func writeMembers(fsys vfs.FS, dir string, s *control.State) error {
+	return saveMembers(fsys, dir, membersOnDisk{Format: membersFormat, State: s})
 }
 
-func saveMembers(dir string, m membersOnDisk) error {
+func saveMembers(fsys vfs.FS, dir string, m membersOnDisk) error {
 	data, err := json.MarshalIndent(m, "", " ")
 	if err != nil {
 		return err
 	}
-	return writeDurably(filepath.Join(dir, membersFile), append(data, '\n'))
+	return writeDurably(fsys, filepath.Join(dir, membersFile), append(data, '\n'))
 }
 
 // admitTo returns an error if a node must not take part with its life.

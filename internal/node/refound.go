@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/roomlog/roomlog/raftlog"
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 // Refounding founds a cluster again from the data directories that are left, after a majority
@@ -146,7 +147,7 @@ func readLives(s *Stopped) (lives, error) {
 	if _, err := os.Stat(filepath.Join(s.Dir, livesFile)); err != nil {
 		return lives{}, nil
 	}
-	r, err := openRegistry(s.Dir, s.Node, s.Voters, s.Partitions, nil)
+	r, err := openRegistry(vfs.OS, s.Dir, s.Node, s.Voters, s.Partitions, nil)
 	if err != nil && !errors.Is(err, errLivesDamaged) {
 		return lives{}, err
 	}
@@ -182,7 +183,7 @@ func (r *Refounding) Apply(out string) error {
 
 // join saves the identity of a directory in the new cluster.
 func (r *Refounding) join(dir, name, before string, all map[string]string) error {
-	registry := &registry{path: filepath.Join(dir, livesFile)}
+	registry := &registry{fs: vfs.OS, path: filepath.Join(dir, livesFile)}
 	return registry.change(func(l *lives) {
 		*l = lives{Life: all[name], Cluster: r.Cluster, Known: true, Begun: true, Before: before, Others: without(all, name)}
 	})

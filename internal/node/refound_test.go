@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/roomlog/roomlog/raftlog"
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 func stoppedIn(t *testing.T, node string, partitions int) *Stopped {
@@ -76,7 +77,7 @@ func TestRefoundingAgain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openRegistry(b.Dir, "b", b.Voters, 1, func() int { return 1 }); err != nil {
+	if _, err := openRegistry(vfs.OS, b.Dir, "b", b.Voters, 1, func() int { return 1 }); err != nil {
 		t.Fatal(err)
 	}
 	both, err := NewRefounding([]*Stopped{a, b}, [][]raftlog.End{ends, ends})
@@ -102,7 +103,7 @@ func TestRefoundingAgain(t *testing.T) {
 func TestRefoundingOnceMore(t *testing.T) {
 	a, lost := stoppedIn(t, "a", 1), stoppedIn(t, "c", 1)
 	for _, s := range []*Stopped{a, lost} {
-		if _, err := openRegistry(s.Dir, s.Node, s.Voters, 1, func() int { return 1 }); err != nil {
+		if _, err := openRegistry(vfs.OS, s.Dir, s.Node, s.Voters, 1, func() int { return 1 }); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -121,7 +122,7 @@ func TestRefoundingOnceMore(t *testing.T) {
 	}
 	defer b.Close()
 	for _, s := range []*Stopped{a, b} {
-		n := &Node{cfg: Config{Name: s.Node, DataDir: s.Dir, Members: s.identity.Members, Nonvoters: s.identity.Nonvoters, Partitions: 1}}
+		n := &Node{cfg: Config{FS: vfs.OS, Name: s.Node, DataDir: s.Dir, Members: s.identity.Members, Nonvoters: s.identity.Nonvoters, Partitions: 1}}
 		if err := n.openRegistry(); err != nil {
 			t.Fatal(err)
 		}
@@ -146,7 +147,7 @@ func TestRefoundingMendsLives(t *testing.T) {
 		t.Fatal(err)
 	}
 	open := func() error {
-		_, err := openRegistry(dir, "a", []string{"a"}, 1, func() int { return 1 })
+		_, err := openRegistry(vfs.OS, dir, "a", []string{"a"}, 1, func() int { return 1 })
 		return err
 	}
 	if err := open(); err == nil || !strings.Contains(err.Error(), "roomlog recover apply "+dir) {
@@ -171,7 +172,7 @@ func TestRefoundingMendsLives(t *testing.T) {
 func TestRefoundingTellsTheOlderCopy(t *testing.T) {
 	a, b := stoppedIn(t, "a", 1), stoppedIn(t, "b", 1)
 	known := func(s *Stopped, life string, others map[string]string) {
-		r := &registry{path: filepath.Join(s.Dir, livesFile)}
+		r := &registry{fs: vfs.OS, path: filepath.Join(s.Dir, livesFile)}
 		if err := r.change(func(l *lives) { *l = lives{Life: life, Cluster: "one", Known: true, Begun: true, Others: others} }); err != nil {
 			t.Fatal(err)
 		}

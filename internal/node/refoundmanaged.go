@@ -13,6 +13,7 @@ import (
 
 	"github.com/roomlog/roomlog/internal/control"
 	"github.com/roomlog/roomlog/raftlog"
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 // ManagedRefounding is Refounding for a cluster whose members can change.
@@ -154,7 +155,7 @@ func (r *ManagedRefounding) areMembers() error {
 func (r *ManagedRefounding) regroup(id int) (g Regrouping, err error) {
 	left := map[string]raftlog.Remains{}
 	look := func(s *Stopped) error {
-		if !onDisk(s.Partition(id)) {
+		if !onDisk(vfs.OS, s.Partition(id)) {
 			return nil
 		}
 		m, err := raftlog.Remaining(s.Partition(id), uint32(id), r.fresh && s.members.Before != nil)
@@ -248,7 +249,7 @@ func (r *ManagedRefounding) apply(ctx context.Context) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			if err := saveMembers(s.Dir, membersOnDisk{
+			if err := saveMembers(vfs.OS, s.Dir, membersOnDisk{
 				Format: format, State: state, Before: r.stateOf(s), Restores: s.members.Restores && format == unfinishedFormat,
 			}); err != nil {
 				return err
@@ -311,7 +312,7 @@ func (r *ManagedRefounding) needs(node string) bool {
 
 // change makes one directory that of a member of the new cluster.
 func (r *ManagedRefounding) change(ctx context.Context, s *Stopped, life string, found control.Command) (err error) {
-	registry := &registry{path: filepath.Join(s.Dir, livesFile)}
+	registry := &registry{fs: vfs.OS, path: filepath.Join(s.Dir, livesFile)}
 	if err := registry.change(func(l *lives) { *l = lives{Life: life, Cluster: r.Cluster, Known: true, Begun: true} }); err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/roomlog/roomlog/internal/control"
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 // managedIn creates the data directory of a member that holds no partition.
@@ -16,8 +17,8 @@ func managedIn(t *testing.T, name, life string, s *control.State) *Stopped {
 	if err != nil {
 		t.Fatal(err)
 	}
-	registry := &registry{path: dir + "/" + livesFile}
-	err = errors.Join(d.close(), writeMembers(dir, s), registry.change(func(l *lives) { *l = lives{Life: life, Cluster: s.Cluster, Known: true, Begun: true} }))
+	registry := &registry{fs: vfs.OS, path: dir + "/" + livesFile}
+	err = errors.Join(d.close(), writeMembers(vfs.OS, dir, s), registry.change(func(l *lives) { *l = lives{Life: life, Cluster: s.Cluster, Known: true, Begun: true} }))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +65,7 @@ func TestManagedRefoundingIsRefused(t *testing.T) {
 			if err := r.Apply(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			s, err := readMembers(a.Dir)
+			s, err := readMembers(vfs.OS, a.Dir)
 			if err != nil || s.Version <= 7+refoundVersions || len(s.Members) != 2 || s.Dead[life("a")] != "a" || s.Dead[life("b")] != "b" || s.Control.Voters[0] != "a" {
 				t.Errorf("the new state is %+v, %v", s, err)
 			}

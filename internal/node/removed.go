@@ -2,7 +2,6 @@ package node
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 )
 
@@ -24,10 +23,10 @@ func (e *RemovedError) Error() string {
 const removedFile = "removed"
 
 func (n *Node) noteRemoved() error {
-	return writeDurably(filepath.Join(n.data.path, removedFile), []byte(n.lives.get().Life))
+	return writeDurably(n.cfg.FS, filepath.Join(n.data.path, removedFile), []byte(n.lives.get().Life))
 }
 
 func (n *Node) wasRemoved() bool {
-	life, err := os.ReadFile(filepath.Join(n.data.path, removedFile))
+	life, err := readFile(n.cfg.FS, filepath.Join(n.data.path, removedFile))
 	return err == nil && string(life) == n.lives.get().Life
 }

@@ -61,7 +61,7 @@ func (r Restoration) Run(ctx context.Context, progress func(done, total int64)) 
 		return "", err
 	}
 	// In this order: no node starts with a part of it, and an interrupted restoration can be repeated.
-	if err := saveMembers(r.To, membersOnDisk{Format: unfinishedFormat, State: &state, Restores: true}); err != nil {
+	if err := saveMembers(vfs.OS, r.To, membersOnDisk{Format: unfinishedFormat, State: &state, Restores: true}); err != nil {
 		return "", err
 	}
 	data, err := openDataDir(r.To, identity{Node: r.Node, Partitions: state.Partitions})
@@ -95,7 +95,7 @@ func (r Restoration) Run(ctx context.Context, progress func(done, total int64)) 
 func lacking(backup *Stopped) (partitions []string, err error) {
 	for id := range backup.Partitions {
 		var m raftlog.Remains
-		if onDisk(backup.Partition(id)) {
+		if onDisk(vfs.OS, backup.Partition(id)) {
 			if m, err = raftlog.Remaining(backup.Partition(id), uint32(id), false); err != nil {
 				return nil, err
 			}
@@ -118,7 +118,7 @@ func settle(data *dataDir, partitions int) error {
 		return err
 	}
 	for id := range partitions {
-		if onDisk(data.partition(id)) && err == nil {
+		if onDisk(vfs.OS, data.partition(id)) && err == nil {
 			err = raftlog.BackupDir{Dir: data.partition(id), Group: uint32(id)}.Settle(stable)
 		}
 	}
@@ -127,7 +127,7 @@ func settle(data *dataDir, partitions int) error {
 
 // clear refuses a directory with data, and removes what an interrupted restoration has left.
 func (r Restoration) clear() error {
-	left, err := loadMembers(r.To)
+	left, err := loadMembers(vfs.OS, r.To)
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/roomlog/roomlog/raftlog"
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 // Stopped is the data directory of a node that is not running. The node cannot start until
@@ -112,7 +113,7 @@ func (s *Stopped) identify() error {
 	s.Node, s.Partitions, s.Members = have.Node, have.Partitions, slices.Sorted(maps.Keys(have.Members))
 	s.Voters = votersOf(have.Members, have.Nonvoters)
 	if have.Format == managedFormat {
-		if s.members, err = loadMembers(s.Dir); err != nil {
+		if s.members, err = loadMembers(vfs.OS, s.Dir); err != nil {
 			return err
 		} else if s.members.State == nil {
 			return &raftlog.DamageError{Path: filepath.Join(s.Dir, membersFile), Reason: "the file is missing"}

@@ -168,9 +168,17 @@ func WriteFile(fsys FS, name string, write func(io.Writer) error) (err error) {
 // IsAside reports whether name is that of a file which WriteFile left unfinished.
 func IsAside(name string) bool { return strings.HasSuffix(name, asideSuffix) }
 
+// openToRead opens a file that the caller only reads, and so need not be allowed to write.
+func openToRead(fsys FS, name string) (File, error) {
+	if _, ok := fsys.(osFS); ok {
+		fsys = ReadOnly
+	}
+	return fsys.Open(name)
+}
+
 // ReadFile reads a whole file of at most limit bytes.
 func ReadFile(fsys FS, name string, limit int64) (_ []byte, err error) {
-	f, err := fsys.Open(name)
+	f, err := openToRead(fsys, name)
 	if err != nil {
 		return nil, err
 	}
@@ -191,7 +199,7 @@ func ReadFile(fsys FS, name string, limit int64) (_ []byte, err error) {
 
 // Exists reports whether there is a file of that name.
 func Exists(fsys FS, name string) (bool, error) {
-	f, err := fsys.Open(name)
+	f, err := openToRead(fsys, name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return false, nil
@@ -199,6 +207,24 @@ func Exists(fsys FS, name string) (bool, error) {
 		return false, err
 	}
 	return true, f.Close()
+}
+
+// RemoveAll removes a file, or a directory with everything in it. It is not an error if the name does not exist.
+func RemoveAll(fsys FS, name string) error {
+	err := fsys.Remove(name)
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	children, listErr := fsys.List(name)
+	if listErr != nil || len(children) == 0 {
+		return err
+	}
+	for _, child := range children {
+		if err := RemoveAll(fsys, filepath.Join(name, child)); err != nil {
+			return err
+		}
+	}
+	return fsys.Remove(name)
 }
 
 type offsetWriter struct {

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"maps"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -49,7 +50,13 @@ type Crash struct {
 func (c Crash) FS() *FS {
 	c.fs.mu.Lock()
 	defer c.fs.mu.Unlock()
-	return newFS(c.state.clone(), maps.Clone(c.fs.dirs), c.fs.files)
+	dirs := maps.Clone(c.fs.dirs)
+	for name := range c.state.names { // The directory may have been removed after the crash.
+		for dir := filepath.Dir(name); !dirs[dir]; dir = filepath.Dir(dir) {
+			dirs[dir] = true
+		}
+	}
+	return newFS(c.state.clone(), dirs, c.fs.files)
 }
 
 // Sum identifies a state: the same names and bytes have the same sum. Sums differ between
@@ -106,6 +113,27 @@ func (f *FS) Crashes(e Explore) iter.Seq[Crash] {
 			}
 		}
 	}
+}
+
+// PowerCut returns one state that a power cut may leave now. Each change that is not durable yet survives with the given
+// probability.
+func (f *FS) PowerCut(rng *rand.Rand, survival float64) *FS {
+	f.mu.Lock()
+	ops, t := f.ops, &tracker{durable: f.start.clone()}
+	f.mu.Unlock()
+	for _, o := range ops {
+		t.add(o)
+	}
+	open := t.open()
+	var keep []bool
+	for _, w := range open {
+		for range w.effects {
+			keep = append(keep, rng.Float64() < survival)
+		}
+	}
+	c := t.crash(open, keep)
+	c.fs = f
+	return c.FS()
 }
 
 // tracker keeps track of what is durable while operations are replayed.

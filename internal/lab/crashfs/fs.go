@@ -8,13 +8,14 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 
 	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
 // FS is a vfs.FS in memory that records all its operations with their bytes, for as long as
 // it exists. Safe for concurrent use; operations are recorded in the order in which they took
-// effect. It does not remove directories.
+// effect. It does not rename directories.
 type FS struct {
 	mu    sync.Mutex
 	start *image // everything in it is durable
@@ -152,15 +153,20 @@ func (f *FS) Rename(from, to string) error {
 	return nil
 }
 
-// Remove removes a file. Users that have it open can still use it.
+// Remove removes a file or an empty directory. Users that have a file open can still use it. The removal of a
+// directory is durable at once.
 func (f *FS) Remove(name string) error {
 	name = filepath.Clean(name)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	n, ok := f.now.names[name]
 	switch {
+	case f.dirs[name] && len(f.list(name)) > 0:
+		return failed("remove", name, syscall.ENOTEMPTY)
 	case f.dirs[name]:
-		return failed("remove", name, fmt.Errorf("is a directory: %w", fs.ErrInvalid))
+		f.synced(newSync(name, true), 0)
+		delete(f.dirs, name)
+		return nil
 	case !ok:
 		return failed("remove", name, fs.ErrNotExist)
 	}
@@ -170,9 +176,12 @@ func (f *FS) Remove(name string) error {
 
 // List returns the names in a directory, sorted.
 func (f *FS) List(dir string) ([]string, error) {
-	dir = filepath.Clean(dir)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	return f.list(filepath.Clean(dir)), nil
+}
+
+func (f *FS) list(dir string) []string {
 	list := []string{}
 	for name := range f.now.names {
 		if filepath.Dir(name) == dir {
@@ -185,7 +194,7 @@ func (f *FS) List(dir string) ([]string, error) {
 		}
 	}
 	slices.Sort(list)
-	return list, nil
+	return list
 }
 
 // SyncDir makes a directory's names durable.
