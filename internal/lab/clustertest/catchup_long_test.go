@@ -3,26 +3,43 @@
 package clustertest
 
 import (
+	"fmt"
 	"testing"
+	"time"
 
-	"github.com/roomlog/roomlog/internal/lab/faultnet"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
+	"github.com/roomlog/roomlog/internal/node"
 )
 
-// TestLongCatchUpOverASlowLink: a node that was down catches up over a slow link. The other nodes
-// continue to serve.
-func TestLongCatchUpOverASlowLink(t *testing.T) {
-	t.Parallel()
-	const rate, lacks, size = 2 << 20, 32 << 20, 64 << 10 // bytes per second, bytes in all, bytes per message
-	n := startOnNetwork(t, nil)
-	l := startLoad(n)
-	n.crash("n3")
+// TestLongCatchUpOverASlowLink restarts a node that has missed many messages and can only receive them slowly. The other
+// nodes must continue to serve, and the node must not need much longer than its link does.
+func TestLongCatchUpOverASlowLink(t *testing.T) { simtest.Run(t, testLongCatchUpOverASlowLink) }
+
+func testLongCatchUpOverASlowLink(t *testing.T) {
+	const rate, missed, size = 2 << 20, 32 << 20, 64 << 10 // bytes per second, in all, and per message
+	slow := false
+	c := startDirect(t, 4, func(cfg *node.Config) {
+		if slow {
+			cfg.Sockets = &slowNetwork{Network: cfg.Sockets, rate: rate}
+		}
+	})
+	l := c.startLoad()
+	c.crash("n3")
 	l.flows()
-	n.fill(n.Client("bulk", "n1", "n2"), 16, lacks/size, size)
-	slow := n.Net.Inject(faultnet.Fault{To: []string{"n3"}, Rate: rate})
-	n.must(n.Start("n3"))
+	bulk := c.Client("bulk", "n1", "n2")
+	for i := range missed / size {
+		_, err := bulk.PublishAsync(t.Context(), fmt.Sprint("bulk/", i%16), make([]byte, size))
+		c.must(err)
+	}
+	c.must(bulk.Flush(t.Context()))
+	slow = true
+	began := time.Now()
+	c.Run("n3")
 	l.flows()
-	n.Ready("n3")
+	c.WaitReady()
+	if took, least := time.Since(began), missed/rate*time.Second; took < least || took > least*5/4 {
+		t.Errorf("n3 was ready after %v, want a little more than %v", took, least)
+	}
 	l.flows()
-	slow.Off()
 	l.end()
 }

@@ -221,10 +221,23 @@ func (p *Processes) CheckRooms(rooms ...string) {
 // Flows waits until n more of pub's messages are acked.
 func (p *Processes) Flows(pub *Publisher, n int) {
 	p.tb.Helper()
-	before, _ := pub.Progress()
-	p.until("publishes go on", func() bool {
-		acked, failed := pub.Progress()
-		p.must(failed)
-		return acked >= before+n
-	})
+	awaitAcks(p.tb, n, pub)
+}
+
+// awaitAcks waits until each publisher has received n more acks.
+func awaitAcks(tb testing.TB, n int, pubs ...*Publisher) {
+	tb.Helper()
+	before := make([]int, len(pubs))
+	for i, pub := range pubs {
+		before[i], _ = pub.Progress()
+	}
+	for i, pub := range pubs {
+		until(tb, "publishes continue", func() bool {
+			acked, failed := pub.Progress()
+			if failed != nil {
+				tb.Fatal(failed)
+			}
+			return acked >= before[i]+n
+		})
+	}
 }

@@ -1,3 +1,5 @@
+//go:build real
+
 package clustertest
 
 import (
@@ -6,31 +8,24 @@ import (
 	"github.com/roomlog/roomlog/internal/devcluster"
 )
 
-// TestProcessesDeathIsSeen kills the leader of a room. The others must replace it because they find
+// TestRealDeathIsSeen kills the leader of a room. The others must replace it because they find
 // its process gone, not because Raft misses heartbeats: those are rare in this test. The first
 // election takes some seconds.
-func TestProcessesDeathIsSeen(t *testing.T) {
+func TestRealDeathIsSeen(t *testing.T) {
 	t.Parallel()
-	p := startProcesses(t, devcluster.Options{Nodes: 3, Partitions: 4, Settings: seldomBeats})
-	p.replacesTheDead(startLoad(p))
-}
-
-var seldomBeats = map[string]string{"heartbeat": "2s"}
-
-// replacesTheDead kills leaders of a room until a node wins an election because it found the old
-// leader dead. On a busy machine the nodes may not agree in time. Then missed heartbeats trigger
-// the election, and the next leader is killed.
-func (p *Processes) replacesTheDead(l *load) {
-	p.tb.Helper()
+	p := startProcesses(t, devcluster.Options{Nodes: 3, Partitions: 4, Settings: map[string]string{"heartbeat": "2s"}})
+	l := startLoad(p)
+	// On a busy machine the nodes may not agree in time. Then missed heartbeats trigger the election, and the test
+	// kills the next leader.
 	for try, won := 1, 0.0; won == 0; try++ {
 		if try > 15 {
-			p.tb.Fatal("no node won an election because it found the leader dead")
+			t.Fatal("no node won an election because it found the leader dead")
 		}
 		killed := p.Leader("lobby")
 		before := p.deathsWon(killed)
 		p.crash(killed)
 		if next := p.Leader("lobby"); next == killed {
-			p.tb.Fatalf("%s is dead, but is named as the leader", next)
+			t.Fatalf("%s is dead, but is named as the leader", next)
 		}
 		l.flows()
 		p.must(p.Start(killed))

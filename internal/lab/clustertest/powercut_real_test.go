@@ -1,4 +1,4 @@
-//go:build linux && long
+//go:build linux && real
 
 package clustertest
 
@@ -103,12 +103,13 @@ func (d *onDisks) printed(text string) (n int) {
 	return n
 }
 
-// TestLongProcessesPowerCut repeatedly cuts the power of all three nodes under load. Meanwhile
+// TestRealPowerCut repeatedly cuts the power of all three nodes under load. Meanwhile
 // segments roll, are dropped and recycled, checkpoints are written, and rooms are trimmed.
 // Afterwards every acked message must be there once, with its acked seq, unless it was trimmed.
 // Publishes in flight must be acked in the end. A round takes 3 s; ROOMLOG_POWERCUT_ROUNDS sets the
 // number of rounds.
-func TestLongProcessesPowerCut(t *testing.T) {
+func TestRealPowerCut(t *testing.T) {
+	t.Parallel()
 	d := startOnDisks(t, 2, powerCutDisks, smallFiles)
 	var pubs []*Publisher
 	for i := range 3 {
@@ -176,10 +177,11 @@ func (d *onDisks) checkTurnover(rounds int, files *turnover) {
 	}
 }
 
-// TestLongProcessesPowerCutControl repeats the test above with disks that lie about fsync. Here
+// TestRealPowerCutControl repeats the test above with disks that lie about fsync. Here
 // acked messages must be lost, or a node must find its data damaged. Otherwise the test above
 // proves nothing.
-func TestLongProcessesPowerCutControl(t *testing.T) {
+func TestRealPowerCutControl(t *testing.T) {
+	t.Parallel()
 	d := startOnDisks(t, 2, powerCutDisks, smallFiles)
 	for round := range 3 {
 		pub := d.Publisher(fmt.Sprintf("control-%d", round+1))

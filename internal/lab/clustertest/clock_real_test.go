@@ -1,4 +1,4 @@
-//go:build long
+//go:build real
 
 package clustertest
 
@@ -10,10 +10,10 @@ import (
 	"github.com/roomlog/roomlog/internal/lab/faultclock"
 )
 
-// TestLongWrongClockTrimsNothing: a leader whose clock is an hour ahead must not trim messages.
+// TestRealWrongClockTrimsNothing: a leader whose clock is an hour ahead must not trim messages.
 // Retention is a minute, and all messages are younger. The node leads repeatedly for a short time,
 // and then for a long time while another node is down.
-func TestLongWrongClockTrimsNothing(t *testing.T) {
+func TestRealWrongClockTrimsNothing(t *testing.T) {
 	t.Parallel()
 	p := startProcesses(t, devcluster.Options{Nodes: 3, Partitions: 1, Settings: map[string]string{"retention-age": "60s", "heartbeat": "2s"}})
 	pid, _ := p.PID("n1")

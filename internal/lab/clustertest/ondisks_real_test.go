@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && real
 
 package clustertest
 
@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"testing"
 
@@ -93,19 +92,6 @@ func (d *onDisks) keep() {
 			d.tb.Errorf("keep %s: %v", n.Name, err)
 		}
 	}
-}
-
-func envInt(tb testing.TB, name string, def int) int {
-	tb.Helper()
-	text := os.Getenv(name)
-	if text == "" {
-		return def
-	}
-	n, err := strconv.Atoi(text)
-	if err != nil {
-		tb.Fatalf("%s: %v", name, err)
-	}
-	return n
 }
 
 // powerCut cuts the power of all disks at the same instant, kills the processes and restores the

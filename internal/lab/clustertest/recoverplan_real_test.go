@@ -1,3 +1,5 @@
+//go:build real
+
 package clustertest
 
 import (
@@ -37,9 +39,9 @@ func (p *Processes) command(args ...string) (printed []map[string]any) {
 	}
 }
 
-// TestRecoverPlan loses two disks of three, while the third node lags behind. "recover plan" must name exactly
+// TestRealRecoverPlan loses two disks of three, while the third node lags behind. "recover plan" must name exactly
 // the acknowledged messages that are missing after "recover apply".
-func TestRecoverPlan(t *testing.T) {
+func TestRealRecoverPlan(t *testing.T) {
 	t.Parallel()
 	p := startProcesses(t, devcluster.Options{Nodes: 3, Partitions: 4, Data: "data"})
 	data := func(node string) string { n, _ := p.Layout().Node(node); return n.Data }
