@@ -29,7 +29,7 @@ func strikeReconnectStorm(ctx context.Context, e *episode) (int, error) {
 	for i := range stormClients {
 		crowd.Go(func() {
 			for ctx.Err() == nil {
-				if e.visit(ctx, node, e.load.rooms[i%len(e.load.rooms)]) {
+				if e.visit(ctx, node, e.run.load.Rooms[i%len(e.run.load.Rooms)]) {
 					connected.Add(1)
 				} else {
 					_ = wait(ctx, again)
@@ -72,7 +72,7 @@ func strikeSlowReaderHerd(ctx context.Context, e *episode) (int, error) {
 			}
 			defer c.Close()
 			var streams sync.WaitGroup
-			for _, room := range e.load.rooms {
+			for _, room := range e.run.load.Rooms {
 				streams.Go(func() { readSlowly(ctx, c, room, &read) })
 			}
 			streams.Wait()

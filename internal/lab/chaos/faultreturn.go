@@ -28,11 +28,11 @@ func strikeWipedDisk(ctx context.Context, e *episode) (took int, err error) {
 	behind := lacking[len(empty):]
 	e.began(e.names...)
 	e.Stop(behind...)
-	acked := e.load.rec.progress()
+	acked := e.run.rec.Acked()
 	if err := wait(ctx, e.hold/2); err != nil {
 		return 0, err
 	}
-	missed := e.load.rec.progress() - acked
+	missed := e.run.rec.Acked() - acked
 	e.Stop(e.names...)
 	var lost int64
 	for _, n := range empty {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/roomlog/roomlog/client"
+	"github.com/roomlog/roomlog/internal/lab/chaos/workload"
 	"github.com/roomlog/roomlog/internal/lab/faultnet"
 	"github.com/roomlog/roomlog/transport/admin"
 )
@@ -21,7 +22,7 @@ func strikeSlowLink(ctx context.Context, e *episode) (took int, err error) {
 	if err := firstOf(e.publishLarge(ctx), wait(ctx, e.hold/2)); err != nil {
 		return 0, err
 	}
-	rate := e.load.bytes + 500<<10 + e.rng.Int64N(500<<10)
+	rate := int64(e.run.opts.Rate*workload.FillerSize) + 500<<10 + e.rng.Int64N(500<<10)
 	slow := e.Net.Inject(faultnet.Fault{From: e.names, To: e.names, Rate: rate, Delay: e.upTo(30 * time.Millisecond)})
 	defer slow.Off()
 	began := time.Now()

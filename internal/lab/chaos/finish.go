@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/roomlog/roomlog/client"
 	"github.com/roomlog/roomlog/transport/admin"
 	"github.com/roomlog/roomlog/transport/wire"
 )
@@ -18,31 +20,22 @@ import (
 func (r *run) finish(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 4*recovery)
 	defer cancel()
-	r.load.endPublishing()
+	r.load.StopPublishing()
 	if err := r.untilLevel(ctx); err != nil { // publishes that were given up may still be appended
 		return err
 	}
 	heads, err := r.heads(ctx)
 	if err != nil {
-		r.rec.ready(named(r.strikes), err)
+		r.rec.Ready(named(r.strikes), err)
 		return stuck(err)
 	}
 	holds, err := r.holders(ctx)
 	if err != nil {
-		r.rec.ready(named(r.strikes), err)
+		r.rec.Ready(named(r.strikes), err)
 		return stuck(err)
 	}
-	r.untilSeen(ctx, heads, holds)
-	r.load.close()
-	for _, w := range r.load.witnesses {
-		for _, room := range r.load.rooms {
-			if !holds(w.node, room) {
-				continue
-			}
-			if err := r.readWhole(ctx, w, room, heads[room]); err != nil {
-				return err
-			}
-		}
+	if err := r.load.Finish(ctx, heads, holds, recovery); err != nil {
+		return err
 	}
 	if err := r.untilLevel(ctx); err != nil {
 		return err
@@ -52,24 +45,14 @@ func (r *run) finish(ctx context.Context) error {
 
 // heads reads the rooms' last seqs. Of a busy room retention must have left something, since its last messages have
 // just come.
-func (r *run) heads(ctx context.Context) (map[string]uint64, error) {
-	c, err := r.cluster.dial(ctx, "operator", r.cluster.names[0])
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
-	heads := map[string]uint64{}
-	for _, room := range r.load.rooms {
-		info, err := c.Room(ctx, room)
-		if err != nil {
-			return nil, fmt.Errorf("head of %s after all faults: %w", room, err)
-		}
+func (r *run) heads(ctx context.Context) (map[string]client.RoomInfo, error) {
+	heads, err := r.load.Heads(ctx)
+	for room, info := range heads {
 		if r.opts.Rate >= 100 && info.Last > 0 && info.First > info.Last {
 			return nil, fmt.Errorf("%s has lost all its messages: %d to %d are gone", room, 1, info.Last)
 		}
-		heads[room] = info.Last
 	}
-	return heads, nil
+	return heads, err
 }
 
 // holders returns a function that reports whether a node has a replica of a room.
@@ -79,35 +62,6 @@ func (r *run) holders(ctx context.Context) (func(node, room string) bool, error)
 		partition := wire.PartitionOf(room, r.cluster.partitions)
 		return slices.ContainsFunc(all[node], func(p admin.PartitionStatus) bool { return p.Partition == partition })
 	}, err
-}
-
-// untilSeen waits until readers have received everything, but no longer than a recovery may take.
-func (r *run) untilSeen(ctx context.Context, heads map[string]uint64, holds func(node, room string) bool) {
-	ctx, cancel := context.WithTimeout(ctx, recovery)
-	defer cancel()
-	for room, last := range heads {
-		for !r.load.seen(room, last, holds) && wait(ctx, pollTime) == nil {
-		}
-	}
-	_ = wait(ctx, time.Second) // readers of the SDK are about as fast
-}
-
-func (r *run) readWhole(ctx context.Context, w *witness, room string, last uint64) error {
-	reading, cancel := context.WithTimeout(ctx, recovery)
-	defer cancel()
-	p := r.rec.askingWhole(room, w.node)
-	for {
-		all, err := w.whole(reading, room, last)
-		if err == nil {
-			r.rec.whole(p, room, w.node, all)
-			return nil
-		}
-		if reading.Err() != nil {
-			r.rec.notWhole(p, room, w.node, err)
-			return ctx.Err()
-		}
-		_ = wait(reading, again)
-	}
 }
 
 // untilLevel waits until all replicas of each partition have applied the same entries. If that
@@ -124,7 +78,7 @@ func (r *run) untilLevel(ctx context.Context) error {
 			if err == nil {
 				err = errors.New("replicas have not applied the same entries")
 			}
-			r.rec.ready(named(r.strikes), err)
+			r.rec.Ready(named(r.strikes), err)
 			return firstOf(ctx.Err(), stuck(err))
 		}
 	}
@@ -148,7 +102,7 @@ func (r *run) replicas(ctx context.Context) error {
 	all, err := r.allReplicas(ctx)
 	for _, n := range r.cluster.names {
 		for _, replica := range all[n] {
-			r.rec.holds(n, replica)
+			r.rec.Replica(n, replica)
 		}
 	}
 	return err
@@ -186,7 +140,7 @@ func (r *run) compare(ctx context.Context) error {
 		case <-r.cluster.Ended(n):
 		case <-time.After(recovery):
 			err := fmt.Errorf("%s did not stop", n)
-			r.rec.ready(named(r.strikes), err)
+			r.rec.Ready(named(r.strikes), err)
 			return stuck(err)
 		case <-ctx.Done():
 			return ctx.Err()
@@ -200,7 +154,10 @@ func (r *run) compare(ctx context.Context) error {
 		for _, other := range names[i+1:] {
 			said, err := exec.CommandContext(ctx, r.cluster.binary, "verify", r.cluster.Disks[one].Dir(),
 				"--against", r.cluster.Disks[other].Dir()).CombinedOutput()
-			r.rec.compared(one, other, said, err)
+			if err != nil {
+				err = fmt.Errorf("%w: %s", err, bytes.TrimSpace(said))
+			}
+			r.rec.Compared(one, other, err)
 		}
 	}
 	return nil

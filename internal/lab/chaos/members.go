@@ -382,14 +382,14 @@ func (r *run) settle(ctx context.Context) error {
 		return nil
 	}
 	r.opts.Progress("nothing, until the members are at rest", 1)
-	r.rec.nemesis(membershipName, history.Fault{Phase: history.Start})
-	defer r.rec.nemesis(membershipName, history.Fault{Phase: history.Stop})
+	r.rec.Nemesis(membershipName, history.Fault{Phase: history.Start})
+	defer r.rec.Nemesis(membershipName, history.Fault{Phase: history.Stop})
 	err := r.cluster.rest(ctx)
 	if err == nil {
 		err = stuck(r.cluster.decide(ctx, admin.Change{Do: admin.ChangeSet, Paused: new(true)}))
 	}
 	if err != nil && ctx.Err() == nil {
-		r.rec.ready([]string{membershipName}, err)
+		r.rec.Ready([]string{membershipName}, err)
 	}
 	return firstOf(ctx.Err(), err)
 }

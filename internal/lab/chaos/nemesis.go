@@ -85,7 +85,7 @@ func nemesisNames() (names []string) {
 // episode is one strike of a nemesis.
 type episode struct {
 	*cluster
-	load  *load
+	run   *run
 	rng   *rand.Rand
 	hold  time.Duration           // how long the fault should last
 	began func(targets ...string) // records in the history that the fault has begun

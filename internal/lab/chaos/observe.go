@@ -30,7 +30,7 @@ func (r *run) observeOne(ctx context.Context, node string) {
 		for _, replica := range all {
 			now := view{replica.Term, replica.Leader}
 			if now.leader == node || last[replica.Partition] != now {
-				r.rec.leads(node, replica)
+				r.rec.Leader(node, replica)
 			}
 			last[replica.Partition] = now
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/roomlog/roomlog/internal/devcluster"
 	"github.com/roomlog/roomlog/internal/lab/chaos/check"
 	"github.com/roomlog/roomlog/internal/lab/chaos/history"
+	"github.com/roomlog/roomlog/internal/lab/chaos/workload"
 )
 
 // Options configure a run. Binary, History and Duration are required.
@@ -97,18 +98,12 @@ const (
 	quiet      = check.ElectionGrace + 5*time.Second
 )
 
-const (
-	publishers = 4
-	seekers    = 2
-	filler     = 1 << 10 // bytes
-)
-
 // run is one run.
 type run struct {
 	opts    Options
 	cluster *cluster
-	rec     *recorder
-	load    *load
+	rec     *workload.Recorder
+	load    *workload.Load
 	strikes []strike
 	done    float64     // share of the strikes that are over
 	ends    atomic.Bool // a current fault may make nodes end by themselves
@@ -130,7 +125,7 @@ func Run(ctx context.Context, opts Options) error {
 	if err != nil {
 		return err
 	}
-	r := &run{opts: opts, rec: newRecorder(w), strikes: plan(opts.Seed, opts.Duration, nemeses, mixed(opts.Nemeses))}
+	r := &run{opts: opts, rec: workload.NewRecorder(w), strikes: plan(opts.Seed, opts.Duration, nemeses, mixed(opts.Nemeses))}
 	r.changes = newMembership(r.strikes, opts.Nodes)
 	r.header(w)
 	return errors.Join(r.live(ctx), w.Close())
@@ -174,7 +169,7 @@ func (r *run) live(ctx context.Context) (err error) {
 	maps.Copy(all, r.opts.Settings)
 	r.opts.Progress("starting the cluster", 0)
 	r.cluster, err = startCluster(ctx, r.opts, r.changes, all, func(e devcluster.Exit) {
-		r.rec.exited(e, r.ends.Load() || r.changes.mayEnd(e.Node))
+		recordExit(r.rec, e, r.ends.Load() || r.changes.mayEnd(e.Node))
 	})
 	defer func() {
 		if errors.Is(err, errStuck) { // the verdict reports it, and the end of the run shows the consequences
@@ -183,7 +178,7 @@ func (r *run) live(ctx context.Context) (err error) {
 		err = errors.Join(err, r.cluster.keepLogs(r.opts.Logs), r.cluster.close())
 	}()
 	if errors.Is(err, errStuck) {
-		r.rec.ready([]string{"start"}, err)
+		r.rec.Ready([]string{"start"}, err)
 	}
 	if err != nil {
 		return err
@@ -195,13 +190,9 @@ func (r *run) live(ctx context.Context) (err error) {
 	watching.Go(func() { r.observe(watched) })
 	watching.Go(func() { r.watchMachine(watched) })
 
-	w := workload{rooms: r.opts.Rooms, publishers: publishers, seekers: seekers, rate: r.opts.Rate, filler: filler}
-	r.load, err = startLoad(ctx, r.cluster, r.rec, w, r.opts.Seed)
-	defer r.load.close()
+	err = r.startLoad(ctx)
+	defer r.load.Close()
 	if err != nil {
-		return err
-	}
-	if err := r.load.flows(ctx); err != nil {
 		return err
 	}
 	err = r.follow(ctx)

@@ -159,7 +159,7 @@ func (r *run) attempt(ctx context.Context, s strike) (missed []Nemesis, err erro
 	var running sync.WaitGroup
 	errs, took := make([]error, len(s.nemeses)), make([]int, len(s.nemeses))
 	for i, n := range s.nemeses {
-		e := &episode{cluster: r.cluster, load: r.load, rng: rand.New(rand.NewPCG(s.seed, uint64(i))), hold: s.hold}
+		e := &episode{cluster: r.cluster, run: r, rng: rand.New(rand.NewPCG(s.seed, uint64(i))), hold: s.hold}
 		running.Go(func() { took[i], errs[i] = r.strikeOne(ctx, n, e, len(s.nemeses) > 1) })
 	}
 	running.Wait()
@@ -176,7 +176,7 @@ func (r *run) attempt(ctx context.Context, s strike) (missed []Nemesis, err erro
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case err == nil || errors.Is(err, errStuck):
-		r.rec.ready(named([]strike{s}), err)
+		r.rec.Ready(named([]strike{s}), err)
 	}
 	return missed, err
 }
@@ -200,7 +200,7 @@ func (r *run) strikeOne(ctx context.Context, n Nemesis, e *episode, beside bool)
 	e.began = func(targets ...string) {
 		hit = append(hit, targets)
 		lost := beside || 2*len(targets) > len(r.cluster.names)
-		r.rec.nemesis(n.Name, history.Fault{Phase: history.Start, Nodes: targets, QuorumLost: lost})
+		r.rec.Nemesis(n.Name, history.Fault{Phase: history.Start, Nodes: targets, QuorumLost: lost})
 		r.opts.Progress(fmt.Sprintf("%s %v", n.Name, targets), r.done)
 	}
 	took, err = n.strike(ctx, e)
@@ -212,7 +212,7 @@ func (r *run) strikeOne(ctx context.Context, n Nemesis, e *episode, beside bool)
 		if i == 0 {
 			stop.Count, stop.Detail = int64(took), e.cost
 		}
-		r.rec.nemesis(n.Name, stop)
+		r.rec.Nemesis(n.Name, stop)
 	}
 	if err != nil {
 		return took, fmt.Errorf("%s: %w", n.Name, err)

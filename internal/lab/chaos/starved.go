@@ -57,9 +57,9 @@ func (r *run) longestWait(s *starvation) (longest time.Duration) {
 func (r *run) starved(s *starvation, why string) {
 	switch {
 	case why != "" && !s.on:
-		r.rec.nemesis(string(history.Starved), history.Fault{Phase: history.Start, Detail: why})
+		r.rec.Nemesis(string(history.Starved), history.Fault{Phase: history.Start, Detail: why})
 	case why == "" && s.on:
-		r.rec.nemesis(string(history.Starved), history.Fault{Phase: history.Stop, Count: 1})
+		r.rec.Nemesis(string(history.Starved), history.Fault{Phase: history.Stop, Count: 1})
 	}
 	s.on = why != ""
 }

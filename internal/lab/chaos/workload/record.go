@@ -1,20 +1,18 @@
-package chaos
+package workload
 
 import (
 	"context"
 	"errors"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/roomlog/roomlog/client"
-	"github.com/roomlog/roomlog/internal/devcluster"
 	"github.com/roomlog/roomlog/internal/lab/chaos/history"
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
-// recorder records the requests of clients and the answers. Its methods may be called concurrently.
-type recorder struct {
+// Recorder records the requests of clients and the answers. Its methods may be called concurrently.
+type Recorder struct {
 	w        *history.Writer
 	operator history.Process // the process that asks nodes over HTTP
 
@@ -25,8 +23,9 @@ type recorder struct {
 	subs    map[*sub]bool   // subscriptions that have not ended
 }
 
-func newRecorder(w *history.Writer) *recorder {
-	r := &recorder{w: w, acks: map[string]ack{}, counts: map[string]int{}, subs: map[*sub]bool{}}
+// NewRecorder returns a Recorder that writes to w.
+func NewRecorder(w *history.Writer) *Recorder {
+	r := &Recorder{w: w, acks: map[string]ack{}, counts: map[string]int{}, subs: map[*sub]bool{}}
 	r.operator = r.newProcess()
 	return r
 }
@@ -38,20 +37,20 @@ type ack struct {
 }
 
 // newProcess returns the number of a new process, from 1.
-func (r *recorder) newProcess() history.Process {
+func (r *Recorder) newProcess() history.Process {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.process++
 	return r.process
 }
 
-func (r *recorder) publishing(p history.Process, room, id string) {
+func (r *Recorder) publishing(p history.Process, room, id string) {
 	r.w.Write(history.Op{Process: p, Type: history.Invoke, F: history.FPublish, Value: &history.Publish{Room: room, ID: id}})
 }
 
 // published records the outcome of a publish. Fail means that the message is not in the log and
 // never will be; Info means that this is unknown.
-func (r *recorder) published(p history.Process, room, id string, receipt client.Receipt, err error) {
+func (r *Recorder) published(p history.Process, room, id string, receipt client.Receipt, err error) {
 	op := history.Op{Process: p, Type: history.OK, F: history.FPublish, Value: &history.Publish{Room: room, ID: id}}
 	switch {
 	case err == nil:
@@ -70,25 +69,25 @@ func (r *recorder) published(p history.Process, room, id string, receipt client.
 	}
 }
 
-// acked returns the ack with the highest seq of a room.
-func (r *recorder) acked(room string) ack {
+// lastAck returns the ack with the highest seq of a room.
+func (r *Recorder) lastAck(room string) ack {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.acks[room]
 }
 
-// progress returns how many publishes were acked so far.
-func (r *recorder) progress() int {
+// Acked returns how many publishes were acked so far.
+func (r *Recorder) Acked() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.counts[string(history.OK)]
 }
 
-func (r *recorder) asking(p history.Process, room string) {
+func (r *Recorder) asking(p history.Process, room string) {
 	r.w.Write(history.Op{Process: p, Type: history.Invoke, F: history.FHead, Value: &history.Head{Room: room}})
 }
 
-func (r *recorder) told(p history.Process, room string, info client.RoomInfo, err error) {
+func (r *Recorder) told(p history.Process, room string, info client.RoomInfo, err error) {
 	op := history.Op{Process: p, Type: history.OK, F: history.FHead, Value: &history.Head{Room: room, First: info.First, Last: info.Last}}
 	if err != nil {
 		op.Type, op.Error, op.Value = history.Info, err.Error(), &history.Head{Room: room}
@@ -97,29 +96,31 @@ func (r *recorder) told(p history.Process, room string, info client.RoomInfo, er
 }
 
 // notWhole records that a node did not deliver a room completely.
-func (r *recorder) notWhole(p history.Process, room, node string, err error) {
+func (r *Recorder) notWhole(p history.Process, room, node string, err error) {
 	r.w.Write(history.Op{Process: p, Type: history.Info, F: history.FFinal, Value: &history.Final{Room: room, Node: node}, Error: err.Error()})
 }
 
-// nemesis records a step of a nemesis.
-func (r *recorder) nemesis(name string, v history.Fault) {
+// Nemesis records a step of a nemesis.
+func (r *Recorder) Nemesis(name string, v history.Fault) {
 	r.w.Write(history.Op{Process: history.Nemesis, Type: history.Info, F: history.F(name), Value: &v})
 }
 
-func (r *recorder) leads(node string, replica admin.PartitionStatus) {
+// Leader records a node's view of who leads a partition.
+func (r *Recorder) Leader(node string, replica admin.PartitionStatus) {
 	r.w.Write(history.Op{Process: r.operator, Type: history.Info, F: history.FLeader, Value: &history.Leader{
 		Node: node, Partition: replica.Partition, Term: replica.Term, Leader: replica.Leader,
 	}})
 }
 
-func (r *recorder) holds(node string, replica admin.PartitionStatus) {
+// Replica records the final state of a replica.
+func (r *Recorder) Replica(node string, replica admin.PartitionStatus) {
 	r.w.Write(history.Op{Process: r.operator, Type: history.OK, F: history.FReplica, Value: &history.Replica{
 		Node: node, Partition: replica.Partition, Applied: replica.Applied, Hash: replica.Hash,
 	}})
 }
 
-// ready records whether all nodes served again after faults.
-func (r *recorder) ready(after []string, err error) {
+// Ready records whether all nodes served again after faults.
+func (r *Recorder) Ready(after []string, err error) {
 	op := history.Op{Process: r.operator, Type: history.OK, F: history.FReady, Value: &history.Ready{After: after}}
 	if err != nil {
 		op.Type, op.Error = history.Fail, err.Error()
@@ -127,23 +128,20 @@ func (r *recorder) ready(after []string, err error) {
 	r.w.Write(op)
 }
 
-// exited records the end of a process. Without a request to end, this is a crash, unless a fault of
-// its disk explains it, or the cluster has removed the node.
-func (r *recorder) exited(e devcluster.Exit, mayEnd bool) {
-	op := history.Op{Process: r.operator, Type: history.OK, F: history.FExit, Value: &history.Exit{Node: e.Node, How: e.How, Asked: e.Asked}}
-	asked := e.Asked && (e.How == "signal: killed" || e.How == "exit status 0" || e.How == "exit status 1")
-	removed := strings.Contains(e.Said, "was removed from the cluster") // then it ends with another code
-	if gaveUp := mayEnd && (e.How == "exit status 1" || removed); !asked && !gaveUp {
+// Exited records the end of a node's process. An exit that was not expected is an anomaly.
+func (r *Recorder) Exited(e history.Exit, expected bool) {
+	op := history.Op{Process: r.operator, Type: history.OK, F: history.FExit, Value: &e}
+	if !expected {
 		op.Type = history.Fail
 	}
 	r.w.Write(op)
 }
 
-// compared records the result of "roomlog verify" for two nodes.
-func (r *recorder) compared(node, against string, said []byte, err error) {
+// Compared records the result of "roomlog verify" for two nodes.
+func (r *Recorder) Compared(node, against string, err error) {
 	op := history.Op{Process: r.operator, Type: history.OK, F: history.FVerify, Value: &history.Verify{Node: node, Against: against}}
 	if err != nil {
-		op.Type, op.Error = history.Fail, err.Error()+": "+strings.TrimSpace(string(said))
+		op.Type, op.Error = history.Fail, err.Error()
 	}
 	r.w.Write(op)
 }
@@ -153,13 +151,13 @@ const finalLine = 10_000
 
 // askingWhole records that a complete room is about to be read from a node. whole records the
 // result.
-func (r *recorder) askingWhole(room, node string) history.Process {
+func (r *Recorder) askingWhole(room, node string) history.Process {
 	p := r.newProcess()
 	r.w.Write(history.Op{Process: p, Type: history.Invoke, F: history.FFinal, Value: &history.Final{Room: room, Node: node}})
 	return p
 }
 
-func (r *recorder) whole(p history.Process, room, node string, all []client.Message) {
+func (r *Recorder) whole(p history.Process, room, node string, all []client.Message) {
 	first, last := uint64(1), uint64(0)
 	if len(all) > 0 {
 		if last = all[len(all)-1].Seq; all[0].Gap != nil { // a gap: messages that are no longer held
@@ -201,7 +199,7 @@ type place struct {
 // sub is a subscription in the history, with a process number of its own. Events in quick
 // succession form one poll.
 type sub struct {
-	rec     *recorder
+	rec     *Recorder
 	process history.Process
 	room    string
 
@@ -217,7 +215,7 @@ const (
 	pollEvents = 256
 )
 
-func (r *recorder) subscribing(room, node string, at place) *sub {
+func (r *Recorder) subscribing(room, node string, at place) *sub {
 	s := &sub{rec: r, process: r.newProcess(), room: room}
 	v := &history.Subscribe{Room: room, Node: node, From: "now", Client: at.whose}
 	if !at.now {
@@ -276,7 +274,7 @@ func (s *sub) end(err error) {
 }
 
 // flush regularly records the events of all subscriptions, until ctx ends.
-func (r *recorder) flush(ctx context.Context) {
+func (r *Recorder) flush(ctx context.Context) {
 	for wait(ctx, pollTime) == nil {
 		r.mu.Lock()
 		subs := make([]*sub, 0, len(r.subs))

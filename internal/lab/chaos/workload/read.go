@@ -1,4 +1,4 @@
-package chaos
+package workload
 
 import (
 	"context"
@@ -13,14 +13,14 @@ import (
 // reader follows all rooms from their start with one client of the SDK, which continues on
 // any node that works.
 type reader struct {
-	load   *load
+	load   *Load
 	node   string // where it connects first
 	client *client.Client
 }
 
 func (r *reader) run(ctx context.Context) {
 	var rooms sync.WaitGroup
-	for _, room := range r.load.rooms {
+	for _, room := range r.load.Rooms {
 		rooms.Go(func() { r.follow(ctx, room) })
 	}
 	rooms.Wait()
@@ -48,15 +48,11 @@ func (r *reader) follow(ctx context.Context, room string) {
 // ack. They begin after its message or from now on. The answer of a replica then depends on how
 // much it knows.
 type seeker struct {
-	load *load
+	load *Load
 	rng  *rand.Rand
-	dial func(ctx context.Context, first string) (*client.Client, error)
 }
 
-const (
-	seekEvery = 150 * time.Millisecond
-	seekFor   = 300 * time.Millisecond
-)
+const seekFor = 300 * time.Millisecond
 
 func (s *seeker) run(ctx context.Context) {
 	clients := map[string]*client.Client{}
@@ -65,16 +61,16 @@ func (s *seeker) run(ctx context.Context) {
 			c.Close()
 		}
 	}()
-	for wait(ctx, seekEvery) == nil {
-		node := s.load.names[s.rng.IntN(len(s.load.names))]
+	for wait(ctx, s.load.cfg.SeekEvery) == nil {
+		node := s.load.cluster.Nodes[s.rng.IntN(len(s.load.cluster.Nodes))]
 		if clients[node] == nil {
-			c, err := s.dial(ctx, node)
+			c, err := s.load.cluster.Dial(ctx, "seeker", node)
 			if err != nil {
 				continue // the node is down; or all are, if the SDK can reach none
 			}
 			clients[node] = c
 		}
-		s.seek(ctx, clients[node], node, s.load.rooms[s.rng.IntN(len(s.load.rooms))])
+		s.seek(ctx, clients[node], node, s.load.Rooms[s.rng.IntN(len(s.load.Rooms))])
 		if s.rng.IntN(8) == 0 { // the next client begins at the seeker's node again
 			clients[node].Close()
 			delete(clients, node)
@@ -86,7 +82,7 @@ func (s *seeker) run(ctx context.Context) {
 func (s *seeker) seek(ctx context.Context, c *client.Client, node, room string) {
 	ctx, cancel := context.WithTimeout(ctx, seekFor)
 	defer cancel()
-	last := s.load.rec.acked(room)
+	last := s.load.rec.lastAck(room)
 	at, option := place{now: true, whose: last.process}, client.FromNow()
 	if s.rng.IntN(3) > 0 {
 		at, option = place{after: last.seq, whose: last.process}, client.After(last.seq)
@@ -106,16 +102,14 @@ func (s *seeker) seek(ctx context.Context, c *client.Client, node, room string) 
 
 // header repeatedly asks leaders for the heads of rooms, as the client of a publisher.
 type header struct {
-	load    *load
+	load    *Load
 	process history.Process
 	rng     *rand.Rand
 	client  *client.Client
 }
 
-const headEvery = 100 * time.Millisecond
-
 func (h *header) run(ctx, publishing context.Context) {
-	tick := time.NewTicker(headEvery)
+	tick := time.NewTicker(h.load.cfg.HeadEvery)
 	defer tick.Stop()
 	for publishing.Err() == nil {
 		select {
@@ -123,7 +117,7 @@ func (h *header) run(ctx, publishing context.Context) {
 		case <-publishing.Done():
 			return
 		}
-		room := h.load.rooms[h.rng.IntN(len(h.load.rooms))]
+		room := h.load.Rooms[h.rng.IntN(len(h.load.Rooms))]
 		h.load.rec.asking(h.process, room)
 		ask, cancel := context.WithTimeout(ctx, publishPatience)
 		info, err := h.client.Room(ask, room)

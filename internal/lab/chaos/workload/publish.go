@@ -1,4 +1,4 @@
-package chaos
+package workload
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 // publisher publishes its own messages at a fixed rate, each once. If an ack is lost, the SDK
 // retries, so each message has one outcome.
 type publisher struct {
-	load    *load
+	load    *Load
 	process history.Process
 	rng     *rand.Rand
 	every   time.Duration
@@ -40,7 +40,7 @@ func (p *publisher) run(ctx, publishing context.Context) {
 	for publishing.Err() == nil {
 		select {
 		case <-tick.C:
-			p.publish(ctx, p.load.rooms[p.rng.IntN(len(p.load.rooms))])
+			p.publish(ctx, p.load.Rooms[p.rng.IntN(len(p.load.Rooms))])
 		case <-publishing.Done():
 		}
 	}
@@ -56,7 +56,7 @@ func (p *publisher) publish(ctx context.Context, room string) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	rec := p.load.rec
 	rec.publishing(p.process, room, id)
-	pending, err := p.client.PublishAsync(ctx, room, payloadOf(id, p.load.filler))
+	pending, err := p.client.PublishAsync(ctx, room, payloadOf(id))
 	if err != nil {
 		cancel()
 		rec.published(p.process, room, id, client.Receipt{}, err)
@@ -69,18 +69,19 @@ func (p *publisher) publish(ctx context.Context, room string) {
 	})
 }
 
+// FillerSize is the number of bytes that follow the id in each message.
+const FillerSize = 1 << 10
+
 // payloadOf returns an id followed by filler.
-func payloadOf(id string, filler int) []byte {
-	return []byte(id + " " + strings.Repeat(".", filler))
-}
+func payloadOf(id string) []byte { return []byte(id + " " + wholeFiller) }
 
 // idOf returns the id in a payload. One whose filler has changed gets an id that nobody has published.
 func idOf(payload []byte) string {
-	id, rest, _ := strings.Cut(string(payload), " ")
+	id, rest, _ := strings.Cut(strings.Trim(string(payload), `"`), " ") // Web clients publish JSON strings.
 	if rest != wholeFiller {
 		return id + " damaged"
 	}
 	return id
 }
 
-var wholeFiller = strings.Repeat(".", filler)
+var wholeFiller = strings.Repeat(".", FillerSize)

@@ -1,8 +1,8 @@
-package chaos
+package workload
 
 import (
+	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"sync"
@@ -18,11 +18,8 @@ import (
 // repeated message and request a missing one again. If the connection to the node is lost, the
 // witness reconnects and continues after its last message.
 type witness struct {
-	load  *load
-	node  string
-	addr  string
-	token string
-	tls   *tls.Config
+	load *Load
+	node string
 
 	mu   sync.Mutex
 	last map[string]uint64 // seq, by room
@@ -40,17 +37,17 @@ func (w *witness) run(ctx context.Context) {
 
 // visit connects to the node, says hello and calls use.
 func (w *witness) visit(ctx context.Context, use func(*quic.Conn)) error {
-	conf := w.tls.Clone()
+	conf := w.load.cluster.TLS.Clone()
 	conf.NextProtos = []string{wire.ALPN}
 	dialing, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	conn, err := quic.DialAddr(dialing, w.addr, conf, &quic.Config{KeepAlivePeriod: time.Second, MaxIdleTimeout: 3 * time.Second})
+	conn, err := w.load.cluster.DialQUIC(dialing, w.node, conf, &quic.Config{KeepAlivePeriod: time.Second, MaxIdleTimeout: 3 * time.Second})
 	if err != nil {
 		return err
 	}
 	defer conn.CloseWithError(0, "")
 	defer context.AfterFunc(ctx, func() { conn.CloseWithError(0, "") })()
-	control, err := open(conn, &wire.Hello{Version: wire.Version, Token: w.token, Name: "witness"})
+	control, err := open(conn, &wire.Hello{Version: wire.Version, Token: w.load.cluster.Token, Name: "witness"})
 	if err != nil {
 		return err
 	}
@@ -86,7 +83,7 @@ func open(conn *quic.Conn, first wire.Frame) (*wire.Reader, error) {
 // followAll follows all rooms until one of the streams ends.
 func (w *witness) followAll(ctx context.Context, conn *quic.Conn) {
 	var rooms sync.WaitGroup
-	for _, room := range w.load.rooms {
+	for _, room := range w.load.Rooms {
 		rooms.Go(func() {
 			defer conn.CloseWithError(0, "")
 			for pause := again; errors.Is(w.followOne(ctx, conn, room), errSentAway); pause = min(2*pause, time.Second) {
@@ -99,11 +96,16 @@ func (w *witness) followAll(ctx context.Context, conn *quic.Conn) {
 	rooms.Wait()
 }
 
+// lastOf returns the last seq that the witness has seen in a room.
+func (w *witness) lastOf(room string) uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.last[room]
+}
+
 // followOne follows a room after its last message, until the stream ends.
 func (w *witness) followOne(ctx context.Context, conn *quic.Conn, room string) error {
-	w.mu.Lock()
-	after := w.last[room]
-	w.mu.Unlock()
+	after := w.lastOf(room)
 	s := w.load.rec.subscribing(room, w.node, place{after: after})
 	err := w.follow(ctx, conn, room, after, func(m client.Message) bool {
 		s.got(m)
@@ -189,5 +191,5 @@ func (w *witness) whole(ctx context.Context, room string, last uint64) (all []cl
 			return m.Seq < last
 		})
 	})
-	return all, firstOf(visited, err)
+	return all, cmp.Or(visited, err)
 }
