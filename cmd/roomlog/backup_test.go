@@ -8,27 +8,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/roomlog/roomlog/client"
-	"github.com/roomlog/roomlog/internal/lab/clustertest"
-	"github.com/roomlog/roomlog/internal/node"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestBackupCommands backs up a cluster twice, loses it, and restores it with the commands of its operator.
-func TestBackupCommands(t *testing.T) {
-	t.Parallel()
-	dirs := map[string]string{}
-	c := clustertest.Start(t, 3, 2, func(cfg *node.Config) { dirs[cfg.Name] = cfg.DataDir })
-	var nodes []client.Node
-	for _, name := range c.Names() {
-		nodes = append(nodes, client.Node{Name: name, Listen: c.Addr(name), HTTP: c.HTTP(name), Alive: true})
-	}
+func TestBackupCommands(t *testing.T) { simtest.Run(t, testBackupCommands) }
+
+func testBackupCommands(t *testing.T) {
+	c := startCluster(t, 3, 2)
 	to := filepath.Join(t.TempDir(), "backup")
 	backup := func(code int, words string, args ...string) {
 		t.Helper()
-		got := run(t, nodes, append([]string{"backup", "--server", "127.0.0.1:1", "--token", clustertest.Token}, args...)...)
-		for again := 0; code == 0 && again < 20 && strings.Contains(got.stderr, "run the command again"); again++ {
-			got = run(t, nodes, append([]string{"backup", "--server", "127.0.0.1:1", "--token", clustertest.Token}, args...)...)
-		}
+		got := c.run(t, append([]string{"backup"}, args...)...)
 		if got.code != code || !strings.Contains(got.stdout+got.stderr, words) {
 			t.Errorf("backup %q: %+v, want exit code %d and %q", args, got, code, words)
 		}
@@ -39,22 +30,17 @@ func TestBackupCommands(t *testing.T) {
 			t.Fatal(err)
 		}
 		backup(0, "PARTITION  FROM  LAST  NEW  STATE\n0          n", "--to", to)
-		for id := range 2 { // begins a term without a message
-			c.Until("another leader", func() bool {
-				return slices.ContainsFunc(c.Names(), func(name string) bool {
-					next := c.Names()[(slices.Index(c.Names(), name)+1)%3]
-					return c.Node(name).Transfer(t.Context(), id, next) == nil
-				})
-			})
+		for id, room := range []string{"b", "a"} { // Each partition begins a term without a message.
+			c.HandOver(id, c.Names()[(slices.Index(c.Names(), c.Leader(room))+1)%3])
 		}
 	}
 	backup(2, "--to is missing")
 	backup(2, "use a number of bytes", "--to", to, "--rate", "fast")
-	backup(2, "is not a backup: name an empty folder", "--to", dirs["n1"])
+	backup(2, "is not a backup: name an empty folder", "--to", c.dirs["n1"])
 	p.Close()
 	for _, name := range c.Names() {
 		c.Kill(name)
-		if err := os.RemoveAll(dirs[name]); err != nil {
+		if err := os.RemoveAll(c.dirs[name]); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -79,29 +65,29 @@ func TestBackupCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	restore := []string{"restore", to, "--node", "n1", "--data", dirs["n1"], "--peer", c.PeerAddr("n1")}
+	restore := []string{"restore", to, "--node", "n1", "--data", c.dirs["n1"], "--peer", c.PeerAddr("n1")}
 	for _, tt := range []struct {
 		code  int
 		words string
 		args  []string
 	}{
 		{0, "no fault found", []string{"verify", to}},
-		{1, "is a backup: \"roomlog restore\" makes a cluster of it", []string{"recover", "apply", to, "--out", dirs["n2"]}},
+		{1, "is a backup: \"roomlog restore\" makes a cluster of it", []string{"recover", "apply", to, "--out", c.dirs["n2"]}},
 		{1, "is a backup: \"roomlog restore\" makes a cluster of it", []string{"recover", "plan", to}},
-		{2, "no node's data directory", []string{"restore", t.TempDir(), "--data", dirs["n1"]}},
+		{2, "no node's data directory", []string{"restore", t.TempDir(), "--data", c.dirs["n1"]}},
 		{2, "the new data directory is missing", []string{"restore", to}},
-		{1, bad + " is damaged: ", []string{"restore", bad, "--data", dirs["n1"]}},
-		{1, " lacks partitions 1, ", []string{"restore", part, "--data", dirs["n1"]}},
-		{0, "start it with its data directory", []string{"restore", part, "--data", dirs["n3"], "--empty-partitions"}},
-		{0, "n1: start it with its data directory " + dirs["n1"] + "\n", restore},
+		{1, bad + " is damaged: ", []string{"restore", bad, "--data", c.dirs["n1"]}},
+		{1, " lacks partitions 1, ", []string{"restore", part, "--data", c.dirs["n1"]}},
+		{0, "start it with its data directory", []string{"restore", part, "--data", c.dirs["n3"], "--empty-partitions"}},
+		{0, "n1: start it with its data directory " + c.dirs["n1"] + "\n", restore},
 		{1, "has data already", restore},
-		{1, "is not a backup", []string{"restore", dirs["n1"], "--data", dirs["n2"]}},
+		{1, "is not a backup", []string{"restore", c.dirs["n1"], "--data", c.dirs["n2"]}},
 	} {
 		if got := run(t, nil, tt.args...); got.code != tt.code || !strings.Contains(got.stdout+got.stderr, tt.words) {
 			t.Errorf("%q: %+v, want exit code %d and %q", tt.args, got, tt.code, tt.words)
 		}
 	}
-	if err := os.RemoveAll(dirs["n3"]); err != nil {
+	if err := os.RemoveAll(c.dirs["n3"]); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range c.Names() {

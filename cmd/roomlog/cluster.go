@@ -17,14 +17,15 @@ import (
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
-// nodeTimeout is how long a node has for an answer. Tests allow for a busy machine.
-var nodeTimeout = 2 * time.Second
+// nodeTimeout is how long a node has for an answer.
+const nodeTimeout = 2 * time.Second
 
 // cluster asks all nodes over HTTP. It gets the list of nodes from one of them,
 // over QUIC.
 type cluster struct {
 	nodes   []client.Node // by name
 	token   string
+	http    *http.Client                                     // nil means the default of admin.Client
 	leader  string                                           // of the control group, when it was last asked
 	relearn func(ctx context.Context) ([]client.Node, error) // asks for the nodes anew
 }
@@ -42,7 +43,7 @@ func (a *app) cluster(ctx context.Context) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{token: p.Token}
+	c := &cluster{token: p.Token, http: a.httpClient()}
 	c.relearn = func(ctx context.Context) ([]client.Node, error) {
 		nodes, err := a.learn(ctx, p, a.timeout)
 		return slices.SortedFunc(slices.Values(nodes), func(a, b client.Node) int { return cmp.Compare(a.Name, b.Name) }), err
@@ -54,6 +55,19 @@ func (a *app) cluster(ctx context.Context) (*cluster, error) {
 		return nil, errors.New("the server knows of no node")
 	}
 	return c, nil
+}
+
+// httpClient returns a client that reaches the nodes through a.sockets, or nil if the network is the operating system's.
+// Like the default of admin.Client, it uses no proxy and follows no redirect.
+func (a *app) httpClient() *http.Client {
+	if a.sockets == nil {
+		return nil
+	}
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return a.sockets.Dial(ctx, addr) }
+	return &http.Client{
+		Transport:     &http.Transport{DialContext: dial},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 }
 
 // askAll asks every node at once, and returns the answers in the order of the nodes.
@@ -100,7 +114,7 @@ func (c *cluster) do(ctx context.Context, n client.Node, method, path string, ou
 // admin returns a client of the node's HTTP port.
 func (c *cluster) admin(n client.Node) (admin.Client, error) {
 	address, err := httpAddress(n)
-	return admin.Client{Node: n.Name, Address: address, Token: c.token}, err
+	return admin.Client{Node: n.Name, Address: address, Token: c.token, HTTP: c.http}, err
 }
 
 // httpAddress returns a node's HTTP address. If the node listens on all its addresses,

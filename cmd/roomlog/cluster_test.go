@@ -5,14 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/roomlog/roomlog/client"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
@@ -21,6 +22,7 @@ type fakeNode struct {
 	status     admin.NodeStatus
 	rooms      []admin.RoomStatus
 	mu         sync.Mutex
+	hangs      chan struct{} // if not nil, Partitions waits until it is closed
 	partitions []admin.PartitionStatus
 	drift      admin.Drift
 	transfer   func(partition int, to string) error
@@ -37,6 +39,9 @@ func (f *fakeNode) Ready() error           { return nil }
 func (f *fakeNode) Node() admin.NodeStatus { return f.status }
 
 func (f *fakeNode) Partitions() []admin.PartitionStatus {
+	if f.hangs != nil {
+		<-f.hangs
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]admin.PartitionStatus(nil), f.partitions...)
@@ -89,17 +94,23 @@ func (f *fakeNode) setLeader(leader string, term uint64) {
 func startNode(t *testing.T, f *fakeNode, token string) client.Node {
 	t.Helper()
 	admits := func(sent string) bool { return sent == token }
-	server := httptest.NewServer(admin.New(admin.Config{Source: f, Admits: admits, Registry: prometheus.NewRegistry()}))
-	t.Cleanup(server.Close)
+	server := simtest.HTTPServer(t, admin.New(admin.Config{Source: f, Admits: admits, Registry: prometheus.NewRegistry()}))
 	return client.Node{Name: f.status.Node, Listen: "127.0.0.1:7400", HTTP: server.Listener.Addr().String(), Alive: true}
 }
 
 // deadNode returns a node whose HTTP address nobody listens on.
 func deadNode(t *testing.T, name string) client.Node {
+	return client.Node{Name: name, Listen: "127.0.0.1:7402", HTTP: simtest.Net(t).FreeAddr(), Alive: true}
+}
+
+// dialError returns the text of the error that dialing a dead node causes.
+func dialError(t *testing.T, dead client.Node) string {
 	t.Helper()
-	server := httptest.NewServer(nil)
-	defer server.Close()
-	return client.Node{Name: name, Listen: "127.0.0.1:7402", HTTP: server.Listener.Addr().String(), Alive: true}
+	_, err := simtest.Sockets(t).Dial(t.Context(), dead.HTTP)
+	if !refused(err) {
+		t.Fatalf("dial %s: %v, want a refusal", dead.Name, err)
+	}
+	return err.Error()
 }
 
 func named(name string) *fakeNode { return &fakeNode{status: admin.NodeStatus{Node: name}} }
@@ -121,7 +132,9 @@ func check(t *testing.T, got, want string) {
 	}
 }
 
-func TestNodeList(t *testing.T) {
+func TestNodeList(t *testing.T) { simtest.Run(t, testNodeList) }
+
+func testNodeList(t *testing.T) {
 	n1, n2 := named("n1"), named("n2")
 	n1.status = admin.NodeStatus{Node: "n1", Leaders: 9, Replicas: 16, Version: "v1", Listen: "127.0.0.1:7400", Peer: "127.0.0.1:7410", HTTP: "127.0.0.1:7420"}
 	n2.status = admin.NodeStatus{Node: "n2", Leaders: 7, Replicas: 16, Version: "v1", Listen: "127.0.0.1:7401", Peer: "127.0.0.1:7411", HTTP: "127.0.0.1:7421", Draining: true}
@@ -143,7 +156,9 @@ n2    draining  7        16        v1       127.0.0.1:7401  127.0.0.1:7411  127.
 }
 
 // TestFullDiskIsShown checks that a node with a full disk is shown as such, although it is alive.
-func TestFullDiskIsShown(t *testing.T) {
+func TestFullDiskIsShown(t *testing.T) { simtest.Run(t, testFullDiskIsShown) }
+
+func testFullDiskIsShown(t *testing.T) {
 	n1, n2 := threeVoters("n1", "n1", 3, 10, 10, 10), threeVoters("n2", "n1", 3, 10, 10, 10)
 	n1.status, n2.status = admin.NodeStatus{Node: "n1", DiskFull: true}, admin.NodeStatus{Node: "n2", DiskFull: true, Draining: true}
 	n1.partitions[0].DiskFull = true
@@ -163,7 +178,9 @@ func TestFullDiskIsShown(t *testing.T) {
 
 // TestNodeDrain checks, among other things, that a node that needs longer than one answer may take
 // is asked again.
-func TestNodeDrain(t *testing.T) {
+func TestNodeDrain(t *testing.T) { simtest.Run(t, testNodeDrain) }
+
+func testNodeDrain(t *testing.T) {
 	n1, n2 := named("n1"), named("n2")
 	n1.status.Node, n2.status.Node = "n1", "n2"
 	asked := 0
@@ -186,7 +203,7 @@ func TestNodeDrain(t *testing.T) {
 	}
 	for _, tt := range []struct{ node, want string }{
 		{"n1", "roomlog: drain n1: not possible now: no other voter is alive (HTTP 409)"},
-		{"n3", "roomlog: drain n3: dial tcp 127.0.0.1:"},
+		{"n3", "roomlog: drain n3: " + dialError(t, nodes[2])},
 		{"n9", `roomlog: there is no node "n9"; roomlog node list tells which there are`},
 	} {
 		if got := ask(t, nodes, 1, "node", "drain", tt.node); !strings.Contains(got.stderr, tt.want) {
@@ -194,32 +211,36 @@ func TestNodeDrain(t *testing.T) {
 		}
 	}
 	n2.drain = func() error { return fmt.Errorf("n2 still leads 3 partitions: %w", context.DeadlineExceeded) }
-	if got := ask(t, nodes, 1, "node", "drain", "n2", "--timeout", "100ms"); !strings.Contains(got.stderr, "the node may still be draining") {
+	got := ask(t, nodes, 1, "node", "drain", "n2", "--timeout", "100ms")
+	got.checkTook(t, 100*time.Millisecond, 0)
+	if !strings.Contains(got.stderr, "the node may still be draining") {
 		t.Errorf("after the timeout: stderr %q", got.stderr)
 	}
 }
 
-func TestNobodyAnswers(t *testing.T) {
+func TestNobodyAnswers(t *testing.T) { simtest.Run(t, testNobodyAnswers) }
+
+func testNobodyAnswers(t *testing.T) {
+	dead := deadNode(t, "n1")
 	for _, tt := range []struct {
 		name string
 		node client.Node
 		want string
 	}{
-		{"dead", deadNode(t, "n1"), "n1: dial tcp 127.0.0.1:"},
+		{"dead", dead, "n1: " + dialError(t, dead)},
 		{"another token", startNode(t, named("n1"), "other"), "no or a wrong token"},
 		{"another node", startNode(t, named("n2"), "secret"), `answers as node "n2"`},
 		{"no address", client.Node{Name: "n1"}, "its http address is unknown"},
 		{"nothing known", client.Node{Name: "n1", HTTP: ":7420"}, "does not know its address"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			tt.node.Name = "n1"
-			for _, command := range []string{"node list", "partition list", "room list", "room show a", "partition show 0", "partition transfer 0 --to n1", "top --once", "top"} {
-				got := ask(t, []client.Node{tt.node}, 1, strings.Fields(command)...)
-				if !strings.Contains(got.stderr, "roomlog: no node answered: n1: ") || !strings.Contains(got.stderr, tt.want) || got.stdout != "" {
-					t.Errorf("%s: stdout %q, stderr %q, want %q", command, got.stdout, got.stderr, tt.want)
-				}
+		tt.node.Name = "n1"
+		for _, command := range []string{"node list", "partition list", "room list", "room show a", "partition show 0", "partition transfer 0 --to n1", "top --once", "top"} {
+			got := ask(t, []client.Node{tt.node}, 1, strings.Fields(command)...)
+			if !strings.Contains(got.stderr, "roomlog: no node answered: n1: ") || !strings.Contains(got.stderr, tt.want) || got.stdout != "" {
+				t.Errorf("%s, %s: stdout %q, stderr %q, want %q", tt.name, command, got.stdout, got.stderr, tt.want)
 			}
-		})
+			got.checkTook(t, 0, 2)
+		}
 	}
 	if got := ask(t, []client.Node{}, 1, "node", "list"); !strings.Contains(got.stderr, "knows of no node") {
 		t.Errorf("without nodes: stderr %q", got.stderr)
@@ -239,7 +260,9 @@ func TestHTTPAddress(t *testing.T) {
 	}
 }
 
-func TestRoomShow(t *testing.T) {
+func TestRoomShow(t *testing.T) { simtest.Run(t, testRoomShow) }
+
+func testRoomShow(t *testing.T) {
 	leader, follower := threeVoters("n1", "n1", 3, 9, 9, 9), threeVoters("n2", "n1", 3, 9, 9, 9)
 	leader.partitions[0].Partition, follower.partitions[0].Partition = 2, 2
 	leader.rooms = []admin.RoomStatus{{Room: "a & b", First: 3, Last: 9, Partition: 2, Drift: 1.5, Spread: 0.5, Subscribers: 2, Rate: 4}}
@@ -278,7 +301,9 @@ spread       0.5 ms
 	}
 }
 
-func TestRoomList(t *testing.T) {
+func TestRoomList(t *testing.T) { simtest.Run(t, testRoomList) }
+
+func testRoomList(t *testing.T) {
 	n1, n2 := named("n1"), named("n2")
 	n1.rooms = []admin.RoomStatus{
 		{Room: "a", First: 1, Last: 1, Drift: 1, Subscribers: 3, Rate: 1},
@@ -298,16 +323,14 @@ func TestRoomList(t *testing.T) {
 		{"--top subscribers", "b a c"},
 		{"--top subscribers --limit 1", "b"},
 	} {
-		t.Run(tt.args, func(t *testing.T) {
-			got := ask(t, nodes, 0, append([]string{"room", "list"}, strings.Fields(tt.args)...)...)
-			var rooms []string
-			for line := range strings.Lines(got.stdout) {
-				rooms = append(rooms, strings.Fields(line)[0])
-			}
-			if strings.Join(rooms, " ") != "ROOM "+tt.want {
-				t.Errorf("the rooms are %q, want %s", rooms, tt.want)
-			}
-		})
+		got := ask(t, nodes, 0, append([]string{"room", "list"}, strings.Fields(tt.args)...)...)
+		var rooms []string
+		for line := range strings.Lines(got.stdout) {
+			rooms = append(rooms, strings.Fields(line)[0])
+		}
+		if strings.Join(rooms, " ") != "ROOM "+tt.want {
+			t.Errorf("room list %s: the rooms are %q, want %s", tt.args, rooms, tt.want)
+		}
 	}
 	check(t, ask(t, nodes, 0, "room", "list", "--limit", "2", "-o", "json").stdout,
 		`{"room":"a","first":1,"last":1,"partition":0,"drift":1,"spread":0,"subscribers":3,"rate":1}
@@ -317,7 +340,9 @@ func TestRoomList(t *testing.T) {
 
 // TestRoomNamesAreShown checks that two room names look different if they differ only in invisible
 // characters.
-func TestRoomNamesAreShown(t *testing.T) {
+func TestRoomNamesAreShown(t *testing.T) { simtest.Run(t, testRoomNamesAreShown) }
+
+func testRoomNamesAreShown(t *testing.T) {
 	n1 := named("n1")
 	n1.rooms = []admin.RoomStatus{{Room: "lob\u200bby", Last: 1}, {Room: "lobby", Last: 1}, {Room: "می\u200cخواهم", Last: 1}}
 	nodes := []client.Node{startNode(t, n1, "secret")}
@@ -334,7 +359,9 @@ func TestRoomNamesAreShown(t *testing.T) {
 	}
 }
 
-func TestRoomListWithoutALeader(t *testing.T) {
+func TestRoomListWithoutALeader(t *testing.T) { simtest.Run(t, testRoomListWithoutALeader) }
+
+func testRoomListWithoutALeader(t *testing.T) {
 	n1 := threeVoters("n1", "n1", 3, 9, 9, 9)
 	n1.partitions = append(n1.partitions, admin.PartitionStatus{Partition: 1, Term: 3})
 	nodes := []client.Node{startNode(t, n1, "secret")}
@@ -349,7 +376,9 @@ func TestRoomListWithoutALeader(t *testing.T) {
 
 // TestRoomListAsksForMore checks that the command asks each node for more rooms than it shows. So
 // it finds a room that is only near the top once the nodes' numbers are added up.
-func TestRoomListAsksForMore(t *testing.T) {
+func TestRoomListAsksForMore(t *testing.T) { simtest.Run(t, testRoomListAsksForMore) }
+
+func testRoomListAsksForMore(t *testing.T) {
 	n1, n2 := named("n1"), named("n2")
 	n1.rooms = []admin.RoomStatus{{Room: "x", Subscribers: 5}, {Room: "both", Subscribers: 4}}
 	n2.rooms = []admin.RoomStatus{{Room: "y", Subscribers: 5}, {Room: "both", Subscribers: 4}}
@@ -428,7 +457,9 @@ func TestPartitionMerge(t *testing.T) {
 	}
 }
 
-func TestPartitionListAndShow(t *testing.T) {
+func TestPartitionListAndShow(t *testing.T) { simtest.Run(t, testPartitionListAndShow) }
+
+func testPartitionListAndShow(t *testing.T) {
 	n1, n2 := threeVoters("n1", "n1", 3, 10, 10, 10), threeVoters("n2", "n1", 3, 9, 8, 9)
 	for _, f := range []*fakeNode{n1, n2} {
 		f.partitions = append([]admin.PartitionStatus{{Partition: 1, Voters: []string{"n1"}}}, f.partitions...)
@@ -465,7 +496,9 @@ n3       voter (down)  0      10
 }
 
 // TestPartitionTroubles checks that a replica's problems are shown after its name.
-func TestPartitionTroubles(t *testing.T) {
+func TestPartitionTroubles(t *testing.T) { simtest.Run(t, testPartitionTroubles) }
+
+func testPartitionTroubles(t *testing.T) {
 	n1, n2, n3 := threeVoters("n1", "n1", 3, 10, 10, 10), threeVoters("n2", "n1", 3, 10, 9, 10), threeVoters("n3", "", 0, 0, 8, 8)
 	n1.partitions[0].Diverged = []string{"n3"}
 	n2.partitions[0].Stalled, n2.partitions[0].Diverged = true, []string{"n1", "n3"}
@@ -511,7 +544,9 @@ Start it with --rebuild 0 to rebuild its replica from the others.
 	}
 }
 
-func TestPartitionTransfer(t *testing.T) {
+func TestPartitionTransfer(t *testing.T) { simtest.Run(t, testPartitionTransfer) }
+
+func testPartitionTransfer(t *testing.T) {
 	n1, n2 := threeVoters("n1", "n2", 3, 9, 9, 9), threeVoters("n2", "n2", 3, 9, 9, 9)
 	n2.transfer = func(partition int, to string) error {
 		if partition != 0 || to != "n1" {
@@ -533,6 +568,10 @@ func TestPartitionTransfer(t *testing.T) {
 // TestPartitionTransferFollowsTheLeader checks that the command asks the new leader if the old one
 // has just lost its leadership.
 func TestPartitionTransferFollowsTheLeader(t *testing.T) {
+	simtest.Run(t, testPartitionTransferFollowsTheLeader)
+}
+
+func testPartitionTransferFollowsTheLeader(t *testing.T) {
 	n1, n2, n3 := threeVoters("n1", "n2", 3, 9, 9, 9), threeVoters("n2", "n2", 3, 9, 9, 9), threeVoters("n3", "n2", 3, 9, 9, 9)
 	n2.transfer = func(int, string) error {
 		n3.setLeader("n3", 4)
@@ -550,8 +589,13 @@ func TestPartitionTransferFollowsTheLeader(t *testing.T) {
 }
 
 func TestPartitionTransferWithoutALeader(t *testing.T) {
+	simtest.Run(t, testPartitionTransferWithoutALeader)
+}
+
+func testPartitionTransferWithoutALeader(t *testing.T) {
 	nodes := []client.Node{startNode(t, threeVoters("n1", "", 3, 9, 9, 9), "secret"), deadNode(t, "n2"), deadNode(t, "n3")}
 	got := ask(t, nodes, 1, "partition", "transfer", "0", "--to", "n1", "--timeout", "5s")
+	got.checkTook(t, 5*time.Second, 0)
 	if !strings.Contains(got.stderr, "partition 0: there is no leader") || strings.Contains(got.stderr, `""`) {
 		t.Errorf("without a leader: stderr %q", got.stderr)
 	}
@@ -560,6 +604,10 @@ func TestPartitionTransferWithoutALeader(t *testing.T) {
 // TestPartitionTransferToADrainedNode checks that the command refuses at once to transfer
 // leadership to a draining node, which would give it back.
 func TestPartitionTransferToADrainedNode(t *testing.T) {
+	simtest.Run(t, testPartitionTransferToADrainedNode)
+}
+
+func testPartitionTransferToADrainedNode(t *testing.T) {
 	n1, n2 := threeVoters("n1", "n2", 3, 9, 9, 9), threeVoters("n2", "n2", 3, 9, 9, 9)
 	n1.status.Draining = true
 	n2.transfer = func(int, string) error { t.Error("the transfer was tried"); return nil }
@@ -577,21 +625,27 @@ func TestPartitionTransferToADrainedNode(t *testing.T) {
 
 // TestPartitionTransferCutOff: time is over while the command looks at the nodes. The one that has not told yet is
 // not down.
-func TestPartitionTransferCutOff(t *testing.T) {
+func TestPartitionTransferCutOff(t *testing.T) { simtest.Run(t, testPartitionTransferCutOff) }
+
+func testPartitionTransferCutOff(t *testing.T) {
 	n1, n2 := threeVoters("n1", "n2", 3, 9, 9, 9), threeVoters("n2", "n2", 3, 9, 9, 9)
 	nodes := []client.Node{startNode(t, n1, "secret"), startNode(t, n2, "secret")}
+	release := make(chan struct{})
+	defer close(release)
 	n2.transfer = func(int, string) error {
-		n1.mu.Lock() // n1 does not answer any more
+		n1.hangs = release
 		return nil
 	}
 	got := ask(t, nodes, 1, "partition", "transfer", "0", "--to", "n1", "--timeout", "1s")
-	n1.mu.Unlock()
+	got.checkTook(t, time.Second, 0)
 	if want := `partition 0: still led by "n2", not n1: context deadline exceeded`; !strings.Contains(got.stderr, want) {
 		t.Errorf("stderr %q, want %q", got.stderr, want)
 	}
 }
 
-func TestPartitionTransferRefused(t *testing.T) {
+func TestPartitionTransferRefused(t *testing.T) { simtest.Run(t, testPartitionTransferRefused) }
+
+func testPartitionTransferRefused(t *testing.T) {
 	n1, n2 := threeVoters("n1", "n2", 3, 9, 9, 9), threeVoters("n2", "n2", 3, 9, 9, 9)
 	n4 := named("n4")
 	n4.partitions = []admin.PartitionStatus{{Partition: 0, Leader: "n2", Term: 3}}
@@ -608,12 +662,15 @@ func TestPartitionTransferRefused(t *testing.T) {
 		{"failed", "n1", errors.New("still catching up"), "n2 did not hand over to n1: still catching up (HTTP 500)"},
 		{"nobody leads for long", "n1", &admin.NotLeaderError{}, `still led by "n2", not n1: this node does not lead the partition`},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			n2.transfer = func(int, string) error { return tt.err }
-			got := ask(t, nodes, 1, "partition", "transfer", "0", "--to", tt.to, "--timeout", "5s")
-			if !strings.Contains(got.stderr, tt.want) {
-				t.Errorf("stderr %q, want %q", got.stderr, tt.want)
-			}
-		})
+		n2.transfer = func(int, string) error { return tt.err }
+		got := ask(t, nodes, 1, "partition", "transfer", "0", "--to", tt.to, "--timeout", "5s")
+		if !strings.Contains(got.stderr, tt.want) {
+			t.Errorf("%s: stderr %q, want %q", tt.name, got.stderr, tt.want)
+		}
+		if errors.As(tt.err, new(*admin.NotLeaderError)) { // Only this refusal is worth another attempt.
+			got.checkTook(t, 5*time.Second, 0)
+		} else {
+			got.checkTook(t, 0, 4)
+		}
 	}
 }

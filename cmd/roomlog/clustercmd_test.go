@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/roomlog/roomlog/client"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
@@ -103,7 +103,9 @@ func grown(t *testing.T) (*fakeControl, []client.Node) {
 	return control, nodes
 }
 
-func TestClusterStatus(t *testing.T) {
+func TestClusterStatus(t *testing.T) { simtest.Run(t, testClusterStatus) }
+
+func testClusterStatus(t *testing.T) {
 	control, nodes := grown(t)
 	check(t, ask(t, nodes, 0, "cluster", "status").stdout, `All is well: 4 nodes, 16 partitions with 3 copies each.
 
@@ -164,6 +166,10 @@ set: copies=3 grace=10m move-rate=64MiB
 
 // TestClusterStatusWithoutControlGroup checks what is told when nobody can tell everything.
 func TestClusterStatusWithoutControlGroup(t *testing.T) {
+	simtest.Run(t, testClusterStatusWithoutControlGroup)
+}
+
+func testClusterStatusWithoutControlGroup(t *testing.T) {
 	n1, n2 := threeVoters("n1", "n1", 3, 10, 10, 10), threeVoters("n2", "n1", 3, 10, 10, 10)
 	n1.status.Leaders, n1.status.Replicas, n2.status.Replicas = 1, 1, 1
 	nodes := []client.Node{startNode(t, n1, "secret"), startNode(t, n2, "secret")}
@@ -200,7 +206,9 @@ n3 is down
 
 	n1.control = &fakeControl{}
 	n2.control = n1.control
-	got := ask(t, nodes, 0, "cluster", "status").stdout
+	leaderless := ask(t, nodes, 0, "cluster", "status")
+	leaderless.checkTook(t, statusLimit, 4)
+	got := leaderless.stdout
 	for _, want := range []string{
 		"Not all is well: 3 problems need you.\n",
 		"\nnobody leads the control group\n  until then: no node joins or leaves, and no replica moves\n",
@@ -218,7 +226,9 @@ n3 is down
 
 // TestStatusEndsWhileItAsks lets the time end while a node is asked for the second time. What the first answer said
 // still holds.
-func TestStatusEndsWhileItAsks(t *testing.T) {
+func TestStatusEndsWhileItAsks(t *testing.T) { simtest.Run(t, testStatusEndsWhileItAsks) }
+
+func testStatusEndsWhileItAsks(t *testing.T) {
 	ctx, end := context.WithCancel(t.Context())
 	n1, asked, ended := named("n1"), 0, make(chan struct{})
 	n1.control = &fakeControl{asked: func() {
@@ -227,7 +237,7 @@ func TestStatusEndsWhileItAsks(t *testing.T) {
 			<-ended
 		}
 	}}
-	c := &cluster{nodes: []client.Node{startNode(t, n1, "secret")}, token: "secret"}
+	c := &cluster{nodes: []client.Node{startNode(t, n1, "secret")}, token: "secret", http: simtest.HTTPClient(t)}
 	_, err := c.status(ctx)
 	if close(ended); !errors.Is(err, errNoControl) {
 		t.Errorf("status = %v, want %v", err, errNoControl)
@@ -254,7 +264,9 @@ func TestFencedReplicasAreNotWell(t *testing.T) {
 	}
 }
 
-func TestClusterInit(t *testing.T) {
+func TestClusterInit(t *testing.T) { simtest.Run(t, testClusterInit) }
+
+func testClusterInit(t *testing.T) {
 	nodes := []client.Node{startNode(t, named("n2"), "secret"), startNode(t, named("n1"), "secret")}
 	got := ask(t, nodes, 1, "cluster", "init")
 	check(t, got.stderr, `Nodes can join and leave this cluster afterwards, and replicas move. Nothing moves now.
@@ -268,16 +280,16 @@ roomlog: nothing was changed: standard input is no terminal to ask on; add --yes
 // answering runs a command for somebody who types answer at a terminal.
 func answering(t *testing.T, answer string, nodes []client.Node, args ...string) result {
 	t.Helper()
-	a := &app{
-		asks:  func(io.Reader) bool { return true },
-		learn: func(context.Context, profile, time.Duration) ([]client.Node, error) { return nodes, nil },
-	}
+	a := appWith(t, nodes)
+	a.asks = func(io.Reader) bool { return true }
 	return runApp(t, a, answer, append(args, "--server", "127.0.0.1:1", "--token", "secret")...)
 }
 
 // TestChangesAreShownFirst checks that an operator sees what moves before he agrees, and that his command
 // is bound to what he saw.
-func TestChangesAreShownFirst(t *testing.T) {
+func TestChangesAreShownFirst(t *testing.T) { simtest.Run(t, testChangesAreShownFirst) }
+
+func testChangesAreShownFirst(t *testing.T) {
 	control, nodes := grown(t)
 	control.moves = []admin.Move{{Partition: -1, From: "n2", To: "n4"}, {Partition: 0, From: "n2", To: "n4"}, {Partition: 3, To: "n4"}, {Partition: 5, From: "n2"}}
 	const plan = `n2 gives everything away and is then removed. Its data directory cannot be used again.
@@ -317,9 +329,11 @@ n4 gets the vote of n2 in the control group.
 }
 
 // TestTheSecondOperatorIsRefused: another one decides something while the first one reads the plan.
-func TestTheSecondOperatorIsRefused(t *testing.T) {
+func TestTheSecondOperatorIsRefused(t *testing.T) { simtest.Run(t, testTheSecondOperatorIsRefused) }
+
+func testTheSecondOperatorIsRefused(t *testing.T) {
 	control, nodes := grown(t)
-	a := &app{learn: func(context.Context, profile, time.Duration) ([]client.Node, error) { return nodes, nil }}
+	a := appWith(t, nodes)
 	a.asks = func(io.Reader) bool {
 		control.mu.Lock()
 		defer control.mu.Unlock()
@@ -350,7 +364,9 @@ func TestPlansAreSummedUp(t *testing.T) {
 		"No replica moves.\nn1 loses its vote in the control group.\nn2 gets a vote in the control group.\n")
 }
 
-func TestRemoveWaits(t *testing.T) {
+func TestRemoveWaits(t *testing.T) { simtest.Run(t, testRemoveWaits) }
+
+func testRemoveWaits(t *testing.T) {
 	control, nodes := grown(t)
 	control.after = func(s *admin.ClusterStatus, looks int) {
 		s.Version++
@@ -367,31 +383,30 @@ func TestRemoveWaits(t *testing.T) {
 	}
 	got := ask(t, nodes, 0, "node", "remove", "n2", "--yes")
 	check(t, got.stdout, "n2 is removed\n")
+	got.checkTook(t, 2*waitPoll, 8)
 	if !strings.HasSuffix(got.stderr, "\nwaiting: n2 still has 2 replicas; partition 3 waits for n4 to catch up: 63 %\n") {
 		t.Errorf("while it waits: %s", got.stderr)
 	}
 }
 
 // TestRemoveGivesUp checks what is said when nothing moves any more.
-func TestRemoveGivesUp(t *testing.T) {
+func TestRemoveGivesUp(t *testing.T) { simtest.Run(t, testRemoveGivesUp) }
+
+func testRemoveGivesUp(t *testing.T) {
 	const want = `roomlog: not done yet: n2 still has 12 replicas; moves are paused (for you: roomlog cluster resume)
 roomlog: this goes on by itself until n2 is removed; roomlog cluster status shows how far it is
 roomlog: to take it back: roomlog node remove n2 --undo
 `
-	for limit := 700 * time.Millisecond; ; limit *= 2 { // a busy machine needs more to ask for the change at all
-		control, nodes := grown(t)
-		control.after = func(s *admin.ClusterStatus, _ int) {
-			s.Members[1].State = "leaving"
-			s.Problems = []admin.Problem{{What: "moves are paused", Holds: "no replica moves", Do: "roomlog cluster resume"}}
-		}
-		got := ask(t, nodes, 1, "node", "remove", "n2", "--yes", "--timeout", limit.String())
-		if strings.HasSuffix(got.stderr, want) {
-			return
-		}
-		if limit > 10*time.Second {
-			t.Fatalf("stderr %s\nwant %s", got.stderr, want)
-		}
+	control, nodes := grown(t)
+	control.after = func(s *admin.ClusterStatus, _ int) {
+		s.Members[1].State = "leaving"
+		s.Problems = []admin.Problem{{What: "moves are paused", Holds: "no replica moves", Do: "roomlog cluster resume"}}
 	}
+	got := ask(t, nodes, 1, "node", "remove", "n2", "--yes", "--timeout", "700ms")
+	if !strings.HasSuffix(got.stderr, want) {
+		t.Errorf("stderr %s\nwant %s", got.stderr, want)
+	}
+	got.checkTook(t, 2*waitPoll, 8) // The command gives up at the first poll after the timeout.
 }
 
 func TestDecisions(t *testing.T) {
@@ -413,23 +428,25 @@ func TestDecisions(t *testing.T) {
 			"copies=5 grace=30m move-rate=64MiB is set\n"},
 	} {
 		t.Run(tt.args, func(t *testing.T) {
-			control, nodes := grown(t)
-			check(t, ask(t, nodes, 0, strings.Fields(tt.args)...).stdout, tt.stdout)
-			if len(control.changes) != 1 {
-				t.Fatalf("%d changes", len(control.changes))
-			}
-			got := control.changes[0]
-			if got.Decided != 7 && tt.args != "cluster pause" {
-				t.Errorf("the command is not bound to what was shown: %+v", got)
-			}
-			got.Decided = 0
-			if got.Query().Encode() != tt.want.Query().Encode() {
-				t.Errorf("the change is %s, want %s", got.Query().Encode(), tt.want.Query().Encode())
-			}
-			control.refuses = "there is no room"
-			if got := ask(t, nodes, 1, strings.Fields(tt.args)...); got.stderr != "roomlog: there is no room\n" {
-				t.Errorf("refused: %s", got.stderr)
-			}
+			simtest.Run(t, func(t *testing.T) {
+				control, nodes := grown(t)
+				check(t, ask(t, nodes, 0, strings.Fields(tt.args)...).stdout, tt.stdout)
+				if len(control.changes) != 1 {
+					t.Fatalf("%d changes", len(control.changes))
+				}
+				got := control.changes[0]
+				if got.Decided != 7 && tt.args != "cluster pause" {
+					t.Errorf("the command is not bound to what was shown: %+v", got)
+				}
+				got.Decided = 0
+				if got.Query().Encode() != tt.want.Query().Encode() {
+					t.Errorf("the change is %s, want %s", got.Query().Encode(), tt.want.Query().Encode())
+				}
+				control.refuses = "there is no room"
+				if got := ask(t, nodes, 1, strings.Fields(tt.args)...); got.stderr != "roomlog: there is no room\n" {
+					t.Errorf("refused: %s", got.stderr)
+				}
+			})
 		})
 	}
 }
@@ -454,15 +471,18 @@ func TestDecisionsRefused(t *testing.T) {
 }
 
 // TestNodeThatJoinedMeanwhile checks that a command finds a leader that it has not heard of.
-func TestNodeThatJoinedMeanwhile(t *testing.T) {
+func TestNodeThatJoinedMeanwhile(t *testing.T) { simtest.Run(t, testNodeThatJoinedMeanwhile) }
+
+func testNodeThatJoinedMeanwhile(t *testing.T) {
 	_, nodes := grown(t)
 	learned := 0
-	a := &app{learn: func(context.Context, profile, time.Duration) ([]client.Node, error) {
+	a := appOf(t)
+	a.learn = func(context.Context, profile, time.Duration) ([]client.Node, error) {
 		if learned++; learned == 1 {
 			return nodes[:2], nil
 		}
 		return nodes, nil
-	}}
+	}
 	got := runApp(t, a, "", "cluster", "status", "--server", "127.0.0.1:1", "--token", "secret")
 	if got.code != 0 || !strings.HasPrefix(got.stdout, "All is well: 4 nodes") {
 		t.Errorf("exit %d, %s%s", got.code, got.stdout, got.stderr)
@@ -471,6 +491,10 @@ func TestNodeThatJoinedMeanwhile(t *testing.T) {
 
 // TestNodeThatHasNotHeardOfTheControlGroup: just after "cluster init" only some nodes know of it.
 func TestNodeThatHasNotHeardOfTheControlGroup(t *testing.T) {
+	simtest.Run(t, testNodeThatHasNotHeardOfTheControlGroup)
+}
+
+func testNodeThatHasNotHeardOfTheControlGroup(t *testing.T) {
 	_, nodes := grown(t)
 	late := startNode(t, named("n0"), "secret")
 	if got := ask(t, append(nodes, late), 0, "cluster", "status").stdout; !strings.HasPrefix(got, "All is well: 4 nodes") {
@@ -479,8 +503,10 @@ func TestNodeThatHasNotHeardOfTheControlGroup(t *testing.T) {
 }
 
 // TestVersionWithoutControlGroups: nodes of earlier versions do not know the requests.
-func TestVersionWithoutControlGroups(t *testing.T) {
-	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+func TestVersionWithoutControlGroups(t *testing.T) { simtest.Run(t, testVersionWithoutControlGroups) }
+
+func testVersionWithoutControlGroups(t *testing.T) {
+	old := simtest.HTTPServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(admin.NodeHeader, "n1")
 		switch r.URL.Path {
 		case "/v1/node":
@@ -491,7 +517,6 @@ func TestVersionWithoutControlGroups(t *testing.T) {
 			w.WriteHeader(http.StatusNotFound)
 		}
 	}))
-	defer old.Close()
 	nodes := []client.Node{{Name: "n1", HTTP: old.Listener.Addr().String(), Alive: true}}
 	if got := ask(t, nodes, 0, "cluster", "status").stdout; !strings.HasPrefix(got, "All is well: 1 node, 1 partition.\n") || !strings.Contains(got, "are fixed") {
 		t.Errorf("cluster status:\n%s", got)
@@ -502,13 +527,17 @@ roomlog: n1 runs a version of roomlog that does not know this command: update it
 `)
 }
 
-func TestFixedMembersCannotChange(t *testing.T) {
+func TestFixedMembersCannotChange(t *testing.T) { simtest.Run(t, testFixedMembersCannotChange) }
+
+func testFixedMembersCannotChange(t *testing.T) {
 	nodes := []client.Node{startNode(t, named("n1"), "secret")}
 	got := ask(t, nodes, 1, "node", "remove", "n1", "--yes")
 	check(t, got.stderr, "roomlog: the members of this cluster are fixed: run roomlog cluster init first\n")
 }
 
-func TestNodeListOfAGrownCluster(t *testing.T) {
+func TestNodeListOfAGrownCluster(t *testing.T) { simtest.Run(t, testNodeListOfAGrownCluster) }
+
+func testNodeListOfAGrownCluster(t *testing.T) {
 	control, nodes := grown(t)
 	control.status.Members[3].Moving = 5
 	got := ask(t, nodes, 0, "node", "list").stdout
@@ -523,7 +552,9 @@ func TestNodeListOfAGrownCluster(t *testing.T) {
 }
 
 // TestPartitionsOnSomeNodes checks the commands in a cluster where no node has everything.
-func TestPartitionsOnSomeNodes(t *testing.T) {
+func TestPartitionsOnSomeNodes(t *testing.T) { simtest.Run(t, testPartitionsOnSomeNodes) }
+
+func testPartitionsOnSomeNodes(t *testing.T) {
 	control := &fakeControl{leader: "n1", status: admin.ClusterStatus{Members: []admin.MemberStatus{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}, {Node: "n4"}, {Node: "n5", Reader: true}}}}
 	var nodes []client.Node
 	fakes := map[string]*fakeNode{}
@@ -563,7 +594,9 @@ func TestPartitionsOnSomeNodes(t *testing.T) {
 	}
 }
 
-func TestPartitionMoveWaits(t *testing.T) {
+func TestPartitionMoveWaits(t *testing.T) { simtest.Run(t, testPartitionMoveWaits) }
+
+func testPartitionMoveWaits(t *testing.T) {
 	n1, n2 := threeVoters("n1", "n1", 3, 9, 9, 9), threeVoters("n2", "n1", 3, 9, 9, 9)
 	n1.control = &fakeControl{leader: "n1", status: admin.ClusterStatus{Decided: 7, Problems: []admin.Problem{{Node: "n4", What: "partition 0 waits for n4 to catch up: 63 %"}}}}
 	n1.control.after = func(_ *admin.ClusterStatus, looks int) {
@@ -577,6 +610,7 @@ func TestPartitionMoveWaits(t *testing.T) {
 	nodes := []client.Node{startNode(t, n1, "secret"), startNode(t, n2, "secret")}
 	got := ask(t, nodes, 0, "partition", "move", "0", "--from", "n3", "--to", "n4", "--yes")
 	check(t, got.stdout, "partition 0 is on n4 instead of n3\n")
+	got.checkTook(t, 2*waitPoll, 9)
 	check(t, got.stderr, `1 replica moves:
   partition 0: from n3 to n4
 waiting: partition 0 is on n1, n2, n3; partition 0 waits for n4 to catch up: 63 %

@@ -6,28 +6,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/roomlog/roomlog/client"
-	"github.com/roomlog/roomlog/internal/lab/clustertest"
-	"github.com/roomlog/roomlog/internal/node"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestOperatorGrowsACluster plays the life of a cluster with the commands of its operator: a node joins,
 // another is removed, and then the data is checked.
-func TestOperatorGrowsACluster(t *testing.T) {
-	t.Parallel()
-	dirs := map[string]string{}
-	c := clustertest.Start(t, 3, 2, func(cfg *node.Config) { dirs[cfg.Name] = cfg.DataDir })
-	try := func(args ...string) result {
-		t.Helper()
-		var nodes []client.Node
-		for _, name := range c.Names() {
-			nodes = append(nodes, client.Node{Name: name, Listen: c.Addr(name), HTTP: c.HTTP(name), Alive: c.Node(name) != nil})
-		}
-		return run(t, nodes, append(args, "--server", "127.0.0.1:1", "--token", clustertest.Token, "--timeout", "2m")...)
-	}
+func TestOperatorGrowsACluster(t *testing.T) { simtest.Run(t, testOperatorGrowsACluster) }
+
+func testOperatorGrowsACluster(t *testing.T) {
+	c := startCluster(t, 3, 2)
 	operate := func(args ...string) string {
 		t.Helper()
-		got := try(args...)
+		got := c.run(t, args...)
 		if got.code != 0 {
 			t.Fatalf("roomlog %q: exit %d\n%s%s", args, got.code, got.stdout, got.stderr)
 		}
@@ -43,20 +33,11 @@ func TestOperatorGrowsACluster(t *testing.T) {
 	}
 	c.Join("n4")
 	c.Until("n4 is listed", func() bool {
-		return strings.Contains(try("node", "list", "-o", "json").stdout, `{"node":"n4","alive":true,`)
+		return strings.Contains(operate("node", "list", "-o", "json"), `{"node":"n4","alive":true,`)
 	})
-	c.Until("n1 is removed", func() bool { // an election may leave unclear whether that has begun
-		got := try("node", "remove", "n1", "--yes")
-		switch {
-		case got.code == 0 && got.stdout == "n1 is removed\n", strings.Contains(got.stderr, `"n1" is not a member`):
-			return true
-		case got.code == 0 || !strings.Contains(got.stderr, "nobody knows") && !strings.Contains(got.stderr, "may have been done"):
-			t.Fatalf("node remove: %+v", got)
-		}
-		return false
-	})
+	check(t, operate("node", "remove", "n1", "--yes"), "n1 is removed\n")
 	c.Until("all is well", func() bool {
-		return strings.HasPrefix(try("cluster", "status").stdout, "All is well: 3 nodes, 2 partitions")
+		return strings.HasPrefix(operate("cluster", "status"), "All is well: 3 nodes, 2 partitions")
 	})
 	if got := operate("room", "show", "lobby"); !strings.Contains(got, "messages     1 to 1\n") {
 		t.Errorf("room show: %s", got)
@@ -64,13 +45,13 @@ func TestOperatorGrowsACluster(t *testing.T) {
 
 	c.Stop("n2")
 	c.Stop("n4")
-	if got := run(t, nil, "verify", dirs["n4"], "--against", dirs["n2"]); got.code != 0 || !strings.Contains(got.stdout, "no difference in ") {
+	if got := run(t, nil, "verify", c.dirs["n4"], "--against", c.dirs["n2"]); got.code != 0 || !strings.Contains(got.stdout, "no difference in ") {
 		t.Errorf("verify: %+v", got)
 	}
-	if err := os.RemoveAll(filepath.Join(dirs["n4"], "raft", "p0001")); err != nil {
+	if err := os.RemoveAll(filepath.Join(c.dirs["n4"], "raft", "p0001")); err != nil {
 		t.Fatal(err)
 	}
-	if got := run(t, nil, "verify", dirs["n4"]); got.code != 0 || !strings.Contains(got.stdout, " not on this node\n") {
+	if got := run(t, nil, "verify", c.dirs["n4"]); got.code != 0 || !strings.Contains(got.stdout, " not on this node\n") {
 		t.Errorf("verify of a node without partition 1: %+v", got)
 	}
 }

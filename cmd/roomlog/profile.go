@@ -141,15 +141,18 @@ func (a *app) dial(ctx context.Context, opts ...client.Option) (*client.Client, 
 	if err != nil {
 		return nil, err
 	}
-	return dialProfile(ctx, p, a.timeout, opts...)
+	return a.dialProfile(ctx, p, a.timeout, opts...)
 }
 
-func dialProfile(ctx context.Context, p profile, timeout time.Duration, opts ...client.Option) (*client.Client, error) {
+func (a *app) dialProfile(ctx context.Context, p profile, timeout time.Duration, opts ...client.Option) (*client.Client, error) {
 	cfg, err := p.tls()
 	if err != nil {
 		return nil, err
 	}
 	opts = append([]client.Option{client.WithTLS(cfg), client.WithToken(p.Token)}, opts...)
+	if a.sockets != nil { // Without a dialer, all clients of the process share one limit on handshakes.
+		opts = append(opts, client.WithDialer(a.sockets.DialUDP))
+	}
 	c, err := keepDialing(ctx, timeout, func(ctx context.Context) (*client.Client, error) {
 		return client.Dial(ctx, p.Servers, opts...)
 	})
@@ -187,8 +190,8 @@ func keepDialing[C any](ctx context.Context, timeout time.Duration, dial func(co
 // learner asks a cluster for its nodes. Tests replace learnQUIC.
 type learner func(ctx context.Context, p profile, timeout time.Duration) ([]client.Node, error)
 
-func learnQUIC(ctx context.Context, p profile, timeout time.Duration) ([]client.Node, error) {
-	c, err := dialProfile(ctx, p, timeout)
+func (a *app) learnQUIC(ctx context.Context, p profile, timeout time.Duration) ([]client.Node, error) {
+	c, err := a.dialProfile(ctx, p, timeout)
 	if err != nil {
 		return nil, err
 	}

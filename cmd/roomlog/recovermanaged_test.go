@@ -7,16 +7,15 @@ import (
 	"testing"
 
 	"github.com/roomlog/roomlog/client"
-	"github.com/roomlog/roomlog/internal/lab/clustertest"
-	"github.com/roomlog/roomlog/internal/node"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestRecoverManaged recovers a cluster whose members can change from one directory of three, which lacks one
 // of the partitions. The lost nodes join again.
-func TestRecoverManaged(t *testing.T) {
-	t.Parallel()
-	dirs := map[string]string{}
-	c := clustertest.Start(t, 3, 2, func(cfg *node.Config) { dirs[cfg.Name] = cfg.DataDir })
+func TestRecoverManaged(t *testing.T) { simtest.Run(t, testRecoverManaged) }
+
+func testRecoverManaged(t *testing.T) {
+	c := startCluster(t, 3, 2)
 	publisher := c.Client("p")
 	rooms := []string{"b", "a"} // in partitions 0 and 1
 	for _, room := range rooms {
@@ -36,9 +35,9 @@ func TestRecoverManaged(t *testing.T) {
 		dirs  []string
 		words string
 	}{
-		{[]string{dirs["n1"]}, "Later messages are lost if only n2 and n3 had them.\nTo go on with what is left:\n"},
-		{[]string{dirs["n1"], dirs["n3"]}, "No acknowledged message is lost, if none of these directories is an older copy.\nStart n1 and n3 as usual, and n2 with an empty data directory. \"recover apply\" is not needed.\n"},
-		{[]string{dirs["n1"], dirs["n2"], dirs["n3"]}, "No acknowledged message is lost, if none of these directories is an older copy.\nStart the nodes as usual.\n"},
+		{[]string{c.dirs["n1"]}, "Later messages are lost if only n2 and n3 had them.\nTo go on with what is left:\n"},
+		{[]string{c.dirs["n1"], c.dirs["n3"]}, "No acknowledged message is lost, if none of these directories is an older copy.\nStart n1 and n3 as usual, and n2 with an empty data directory. \"recover apply\" is not needed.\n"},
+		{[]string{c.dirs["n1"], c.dirs["n2"], c.dirs["n3"]}, "No acknowledged message is lost, if none of these directories is an older copy.\nStart the nodes as usual.\n"},
 	} {
 		if got := run(t, nil, append([]string{"recover", "plan"}, tt.dirs...)...); got.code != 0 || !strings.Contains(got.stdout, tt.words) {
 			t.Errorf("plan of %q: %+v, want %q", tt.dirs, got, tt.words)
@@ -49,29 +48,29 @@ func TestRecoverManaged(t *testing.T) {
 		dirs  []string
 		words string
 	}{
-		{[]string{dirs["n1"]}, "Messages that only n2 and n3 had are lost for good, even if those disks turn up again.\nThese partitions have lost a majority of their replicas, and perhaps messages: 0, 1.\nAll nodes must be stopped."},
-		{[]string{dirs["n3"], dirs["n1"]}, "Every partition still has a majority of its replicas, and has lost nothing.\n"},
+		{[]string{c.dirs["n1"]}, "Messages that only n2 and n3 had are lost for good, even if those disks turn up again.\nThese partitions have lost a majority of their replicas, and perhaps messages: 0, 1.\nAll nodes must be stopped."},
+		{[]string{c.dirs["n3"], c.dirs["n1"]}, "Every partition still has a majority of its replicas, and has lost nothing.\n"},
 	} {
 		got := runWith(t, "no\n", nil, append([]string{"recover", "apply", "--out", seeds}, tt.dirs...)...)
 		if got.code != 1 || !strings.Contains(got.stderr, tt.words) {
 			t.Errorf("%q: %+v, want %q", tt.dirs, got, tt.words)
 		}
 	}
-	for _, lost := range []string{dirs["n2"], dirs["n3"], filepath.Join(dirs["n1"], "raft", "p0001")} {
+	for _, lost := range []string{c.dirs["n2"], c.dirs["n3"], filepath.Join(c.dirs["n1"], "raft", "p0001")} {
 		if err := os.RemoveAll(lost); err != nil {
 			t.Fatal(err)
 		}
 	}
-	apply := []string{"recover", "apply", dirs["n1"]}
+	apply := []string{"recover", "apply", c.dirs["n1"]}
 	if got := run(t, nil, apply...); got.code != 1 || !strings.Contains(got.stderr, "no complete replica is left of partitions 1.") {
 		t.Errorf("without a partition: %+v", got)
 	}
 	got := runWith(t, "yes\n", nil, append(apply, "--empty-partitions")...)
 	if got.code != 0 || !strings.Contains(got.stderr, "they begin empty: 1.\n") ||
-		!strings.Contains(got.stdout, "n1: start it with its data directory "+dirs["n1"]+"\nn2: start it with an empty data directory, ") {
+		!strings.Contains(got.stdout, "n1: start it with its data directory "+c.dirs["n1"]+"\nn2: start it with an empty data directory, ") {
 		t.Fatalf("recover apply: %+v", got)
 	}
-	if got := run(t, nil, "verify", dirs["n1"]); got.code != 0 {
+	if got := run(t, nil, "verify", c.dirs["n1"]); got.code != 0 {
 		t.Errorf("verify: %+v", got)
 	}
 	for _, name := range c.Names() {
@@ -93,10 +92,10 @@ func TestRecoverManaged(t *testing.T) {
 }
 
 // TestRecoverFromAReader recovers a cluster of which only a node without votes is left: it has everything.
-func TestRecoverFromAReader(t *testing.T) {
-	t.Parallel()
-	dirs := map[string]string{}
-	c := clustertest.Start(t, 4, 1, func(cfg *node.Config) { dirs[cfg.Name], cfg.Nonvoters = cfg.DataDir, []string{"n4"} })
+func TestRecoverFromAReader(t *testing.T) { simtest.Run(t, testRecoverFromAReader) }
+
+func testRecoverFromAReader(t *testing.T) {
+	c := startCluster(t, 4, 1, "n4")
 	publisher := c.Client("p")
 	if _, err := publisher.Publish(t.Context(), "a", []byte("one")); err != nil {
 		t.Fatal(err)
@@ -110,11 +109,11 @@ func TestRecoverFromAReader(t *testing.T) {
 		c.Stop(name)
 	}
 	for _, name := range []string{"n1", "n2", "n3"} {
-		if err := os.RemoveAll(dirs[name]); err != nil {
+		if err := os.RemoveAll(c.dirs[name]); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := run(t, nil, "recover", "apply", dirs["n4"], "--yes"); got.code != 0 {
+	if got := run(t, nil, "recover", "apply", c.dirs["n4"], "--yes"); got.code != 0 {
 		t.Fatalf("recover apply: %+v", got)
 	}
 	c.Run("n4")

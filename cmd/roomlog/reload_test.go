@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/roomlog/roomlog/client"
 	"github.com/roomlog/roomlog/internal/certs"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/internal/node"
 	"github.com/roomlog/roomlog/transport/admin"
 )
@@ -191,7 +191,9 @@ func TestTokenFile(t *testing.T) {
 	}
 }
 
-func TestNodeReloadAndConfigDiff(t *testing.T) {
+func TestNodeReloadAndConfigDiff(t *testing.T) { simtest.Run(t, testNodeReloadAndConfigDiff) }
+
+func testNodeReloadAndConfigDiff(t *testing.T) {
 	next := "2"
 	n1 := &fakeNode{status: admin.NodeStatus{Node: "n1"}, settings: []admin.Setting{
 		{Key: "node", Value: "n1"}, {Key: "cluster", Value: "n1=a,n2=b"}, {Key: "reserve", Value: "1GiB"}, {Key: "partitions", Value: "4"},
@@ -220,8 +222,7 @@ partitions  n2    4      2
 	check(t, ask(t, nodes, 0, "config", "diff").stdout, "all nodes have the same settings\n")
 
 	// n3 is down, and n4 has a version without this route.
-	older := httptest.NewServer(http.NotFoundHandler())
-	defer older.Close()
+	older := simtest.HTTPServer(t, http.NotFoundHandler())
 	nodes = append(nodes, deadNode(t, "n3"), client.Node{Name: "n4", HTTP: older.Listener.Addr().String()})
 	got = ask(t, nodes, 0, "config", "diff")
 	check(t, got.stdout, "2 of 4 nodes have the same settings; left out: n3, n4\n")

@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/roomlog/roomlog/transport/sockets"
 )
 
 // version is set when a release is built: -ldflags "-X main.version=v1.2.3".
@@ -34,6 +36,17 @@ type app struct {
 	given func(flag string) bool     // whether the user gave a flag that all commands have
 	learn learner                    // how operators' commands find the nodes
 	asks  func(stdin io.Reader) bool // whether somebody can answer a question there
+
+	// sockets, if not nil, replaces the operating system's network, so that tests can run commands on virtual time.
+	// The commands that start processes (dev, bench and chaos) ignore it.
+	sockets sockets.Network
+}
+
+// newApp returns an app that uses network, or the operating system's network if that is nil.
+func newApp(network sockets.Network) *app {
+	a := &app{sockets: network, asks: isTerminal}
+	a.learn = a.learnQUIC
+	return a
 }
 
 // usageError is a mistake in how the command was called: exit code 2.
@@ -52,7 +65,7 @@ func usagef(format string, args ...any) error { return usageError{fmt.Errorf(for
 
 // newRoot builds the command tree. Streams are those of the command
 // (SetIn, SetOut, SetErr), which are the process's own unless a test sets them.
-func newRoot() *cobra.Command { return newRootOf(&app{learn: learnQUIC, asks: isTerminal}) }
+func newRoot() *cobra.Command { return newRootOf(newApp(nil)) }
 
 func newRootOf(a *app) *cobra.Command {
 	root := &cobra.Command{

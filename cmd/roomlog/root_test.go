@@ -6,29 +6,68 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/roomlog/roomlog/client"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
+	"github.com/roomlog/roomlog/internal/node"
 )
 
 // TestMain removes the caller's ROOMLOG_* variables, so that they do not affect the tests.
 func TestMain(m *testing.M) {
+	node.DiskSize = func(string) (int64, error) { return 0, nil } // The tests must pass on a nearly full disk, too.
+	// The test binary stands in for roomlog when a test or a command starts it as a child process.
+	if len(os.Args) > 1 && slices.Contains([]string{"serve", "bench", "dev"}, os.Args[1]) {
+		main()
+	}
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "ROOMLOG_") {
 			os.Unsetenv(name)
 		}
 	}
-	os.Setenv("GORACE", "atexit_sleep_ms=0") // for processes that the tests start
-	nodeTimeout = 15 * time.Second
 	os.Exit(m.Run())
+}
+
+// appOf returns an app that uses the test's network.
+func appOf(t *testing.T) *app {
+	if simtest.Net(t) == nil {
+		return newApp(nil)
+	}
+	return newApp(simtest.Sockets(t))
+}
+
+// appWith is like appOf, but the app is given the cluster's nodes and does not ask a server for them.
+func appWith(t *testing.T, nodes []client.Node) *app {
+	a := appOf(t)
+	a.learn = func(context.Context, profile, time.Duration) ([]client.Node, error) {
+		if nodes == nil {
+			return nil, errors.New("no server answers")
+		}
+		return nodes, nil
+	}
+	return a
 }
 
 // result is the outcome of a command line.
 type result struct {
 	code           int
 	stdout, stderr string
+	took           time.Duration
+}
+
+// roundTrip is the longest round trip on the in-memory network.
+const roundTrip = 240 * time.Microsecond
+
+// checkTook checks that a command on virtual time took as long as it had to wait, plus at most the given number of
+// round trips.
+func (r result) checkTook(t *testing.T, waits time.Duration, trips int) {
+	t.Helper()
+	if r.took < waits || r.took > waits+time.Duration(trips)*roundTrip {
+		t.Errorf("the command took %v, want %v and at most %d round trips", r.took, waits, trips)
+	}
 }
 
 // run executes a command line. nodes replace the cluster's nodes; the tests serve them.
@@ -40,13 +79,7 @@ func run(t *testing.T, nodes []client.Node, args ...string) result {
 // runWith is like run, with text on stdin.
 func runWith(t *testing.T, stdin string, nodes []client.Node, args ...string) result {
 	t.Helper()
-	a := &app{asks: isTerminal, learn: func(context.Context, profile, time.Duration) ([]client.Node, error) {
-		if nodes == nil {
-			return nil, errors.New("no server answers")
-		}
-		return nodes, nil
-	}}
-	return runApp(t, a, stdin, args...)
+	return runApp(t, appWith(t, nodes), stdin, args...)
 }
 
 func runApp(t *testing.T, a *app, stdin string, args ...string) result {
@@ -57,8 +90,9 @@ func runApp(t *testing.T, a *app, stdin string, args ...string) result {
 	root.SetErr(&stderr)
 	root.SetIn(strings.NewReader(stdin))
 	root.SetArgs(args)
+	began := time.Now()
 	code := execute(t.Context(), root)
-	return result{code, stdout.String(), stderr.String()}
+	return result{code, stdout.String(), stderr.String(), time.Since(began)}
 }
 
 func TestExitCodes(t *testing.T) {

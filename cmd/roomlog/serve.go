@@ -24,8 +24,8 @@ import (
 	"github.com/roomlog/roomlog/internal/node"
 )
 
-// closeLimit is how long a clean stop takes at most. Tests change it.
-var closeLimit = 3 * time.Second
+// closeLimit is how long a clean stop takes at most.
+const closeLimit = 3 * time.Second
 
 const (
 	readyPoll = 50 * time.Millisecond
@@ -83,10 +83,12 @@ one start only: each start with --rebuild begins again.`,
 			flags: cmd.Flags(), level: level, logger: logger, ca: ca, cert: cert.Certificate, inForce: v,
 			load: func(cfg config) ([]byte, tls.Certificate, error) { return cfg.certificates(false, logger) },
 		}
-		defer endure(func() { _, _ = settings.Reload() })() // it logs its errors
-		go paceGC(cmd.Context())
+		if a.sockets == nil { // A node on an in-memory network does not own the process's signals and garbage collector.
+			defer endure(func() { _, _ = settings.Reload() })() // it logs its errors
+			go paceGC(cmd.Context())
+		}
 		nodeConfig := cfg.nodeConfig(ca, cert, logger)
-		nodeConfig.Settings, nodeConfig.Starting = settings, cmd.Context()
+		nodeConfig.Settings, nodeConfig.Starting, nodeConfig.Sockets = settings, cmd.Context(), a.sockets
 		err = serve(cmd.Context(), nodeConfig, func(cfg node.Config) (running, error) {
 			n, err := node.Open(cfg)
 			if err == nil {

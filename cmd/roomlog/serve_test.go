@@ -19,6 +19,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/roomlog/roomlog/internal/certs"
+	"github.com/roomlog/roomlog/internal/devcluster"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/internal/node"
 )
 
@@ -115,6 +117,39 @@ func TestServeCannotOpen(t *testing.T) {
 	err := serve(t.Context(), node.Config{}, func(node.Config) (running, error) { return nil, inUse })
 	if !errors.Is(err, inUse) {
 		t.Errorf("serve = %v, want %v", err, inUse)
+	}
+}
+
+// TestServeRunsACluster starts three nodes from configuration files, changes a setting, and stops them cleanly.
+func TestServeRunsACluster(t *testing.T) { simtest.Run(t, testServeRunsACluster) }
+
+func testServeRunsACluster(t *testing.T) {
+	layout, err := devcluster.Prepare(devcluster.Options{Dir: t.TempDir(), Partitions: 2})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var nodes []*command
+	for _, n := range layout.Nodes {
+		nodes = append(nodes, startApp(t, newApp(simtest.Net(t).Start(n.Name)), "", "serve", "--config", n.Config, "--reserve", "0"))
+	}
+	if got := runApp(t, appOf(t), "hello\n", "publish", "lobby", "--profile", layout.Profile); got.code != 0 || !strings.HasPrefix(got.stdout, "lobby  1  ") {
+		t.Errorf("publish: %+v", got)
+	}
+
+	config, err := os.ReadFile(layout.Nodes[1].Config)
+	if err == nil {
+		err = os.WriteFile(layout.Nodes[1].Config, append(config, "retention-age: 24h\n"...), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := runApp(t, appOf(t), "", "node", "reload", "--profile", layout.Profile); got.code != 0 || !strings.Contains(got.stdout, "\nn2    retention-age  -\n") {
+		t.Errorf("node reload: %+v", got)
+	}
+
+	for _, n := range nodes {
+		n.interrupt()
+		n.ends(t, 0)
 	}
 }
 

@@ -212,7 +212,7 @@ func TestSubscribeEnds(t *testing.T) {
 				if !errors.Is(err, tt.want) || (err == nil) != (tt.want == nil) {
 					t.Errorf("run = %v, want %v", err, tt.want)
 				}
-				if took := time.Since(began); took < tt.took || took > tt.took+time.Second {
+				if took := time.Since(began); took != tt.took {
 					t.Errorf("run ended after %v, want %v", took, tt.took)
 				}
 				if n := strings.Count(stdout.String(), "\n"); n != tt.lines {

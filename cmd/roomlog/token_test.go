@@ -6,10 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/rights"
 )
 
-func TestToken(t *testing.T) {
+func TestToken(t *testing.T) { simtest.RunSerial(t, testToken) }
+
+func testToken(t *testing.T) {
 	verifier, err := rights.New(rights.Config{Operator: "o", Secrets: []string{"new"}})
 	if err != nil {
 		t.Fatal(err)
@@ -21,7 +24,7 @@ func TestToken(t *testing.T) {
 	if err != nil || g.User != "ada" || !g.Allows(rights.Publish, "match/1") || !g.Allows(rights.Subscribe, "news") || g.Allows(rights.Publish, "news") || g.Limits.Bytes != 500 {
 		t.Errorf("%+v gives the token %+v, %v", got, g, err)
 	}
-	if left := time.Until(g.Expires); left < 59*time.Minute || left > time.Hour {
+	if left := time.Until(g.Expires); left != time.Hour {
 		t.Errorf("the token expires in %v, want 1h", left)
 	}
 

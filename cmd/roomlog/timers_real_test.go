@@ -1,3 +1,5 @@
+//go:build linux && real
+
 package main
 
 import (
@@ -10,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestRelaxTimers runs itself in a new process, which replaces itself once.
-func TestRelaxTimers(t *testing.T) {
+// TestRealRelaxTimers runs itself in a new process, which replaces itself once.
+func TestRealRelaxTimers(t *testing.T) {
 	if os.Getenv("TEST_RELAX_TIMERS") != "" {
 		relaxTimers()
 		slack := make(chan int)
@@ -22,7 +24,7 @@ func TestRelaxTimers(t *testing.T) {
 		os.Stdout.WriteString("slack " + strconv.Itoa(<-slack) + " pid " + strconv.Itoa(os.Getpid()) + "\n")
 		return
 	}
-	child := exec.Command(os.Args[0], "-test.run=^TestRelaxTimers$")
+	child := exec.Command(os.Args[0], "-test.run=^TestRealRelaxTimers$")
 	child.Env = append(os.Environ(), "TEST_RELAX_TIMERS=1")
 	out, err := child.CombinedOutput()
 	want := "slack " + strconv.Itoa(relaxedSlack) + " pid " + strconv.Itoa(child.Process.Pid) + "\n"

@@ -1,3 +1,5 @@
+//go:build unix && real
+
 package main
 
 import (
@@ -13,9 +15,9 @@ import (
 	"github.com/roomlog/roomlog/internal/devcluster"
 )
 
-// TestServeEndures checks that a node survives SIGHUP and the end of its log's reader, and still
+// TestRealServeEndures checks that a node survives SIGHUP and the end of its log's reader, and still
 // stops cleanly.
-func TestServeEndures(t *testing.T) {
+func TestRealServeEndures(t *testing.T) {
 	t.Parallel()
 	log, in, err := os.Pipe()
 	if err != nil {
@@ -63,9 +65,9 @@ func TestServeEndures(t *testing.T) {
 	}
 }
 
-// TestDevEndsWithItsTerminal checks that a dev cluster ends with its terminal, but not when the
+// TestRealDevEndsWithItsTerminal checks that a dev cluster ends with its terminal, but not when the
 // reader of its output goes away.
-func TestDevEndsWithItsTerminal(t *testing.T) {
+func TestRealDevEndsWithItsTerminal(t *testing.T) {
 	t.Parallel()
 	// Under nohup the cluster would ignore SIGHUP, too. Processes do not inherit that if this
 	// process handles the signal.

@@ -1,13 +1,12 @@
-//go:build linux && long
+//go:build linux && real
 
 package main
 
 import "testing"
 
-// TestLongBenchFailoverWithARig needs root. A leader that cannot be reached, or whose disk hangs,
-// is only replaced after missed heartbeats. This delay shows that the fault was real. The test
-// takes 20 s of real time.
-func TestLongBenchFailoverWithARig(t *testing.T) {
+// TestRealBenchFailoverWithARig needs root. A leader that cannot be reached, or whose disk hangs,
+// is only replaced after missed heartbeats. This delay shows that the fault was real.
+func TestRealBenchFailoverWithARig(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []string{"blackhole", "stall"} {
 		t.Run(fault, func(t *testing.T) {
