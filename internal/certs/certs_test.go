@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -118,11 +119,14 @@ func TestMutualHandshake(t *testing.T) {
 	}
 }
 
-func TestValidity(t *testing.T) {
+func TestValidity(t *testing.T) { synctest.Test(t, testValidity) }
+
+func testValidity(t *testing.T) {
 	ca := newCA(t)
+	time.Sleep(time.Minute) // A certificate with the full validity would now outlive its CA.
 	cert := leaf(t, issue(t, ca, "n1"))
 	now := time.Now()
-	if cert.NotBefore.After(now.Add(-59*time.Minute)) || cert.NotAfter.Before(now.AddDate(9, 11, 0)) {
+	if !cert.NotBefore.Equal(now.Add(-time.Hour)) || !cert.NotAfter.Equal(now.Add(10*365*24*time.Hour-time.Minute)) {
 		t.Errorf("the certificate is valid from %v to %v", cert.NotBefore, cert.NotAfter)
 	}
 	if cert.NotAfter.After(ca.cert.NotAfter) {

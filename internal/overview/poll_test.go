@@ -121,7 +121,7 @@ func TestFollowCounts(t *testing.T) {
 			}
 			return nil
 		})
-		if took := time.Since(began).Round(100 * time.Millisecond); err != nil || n != 3 || took != 2*time.Second {
+		if took := time.Since(began); err != nil || n != 3 || took != 2*time.Second+3*time.Millisecond {
 			t.Errorf("Follow sent %d snapshots in %v, %v", n, took, err)
 		}
 	})
