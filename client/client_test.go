@@ -9,24 +9,16 @@ import (
 	"net"
 	"strconv"
 	"strings"
-	"sync"
+	"syscall"
 	"testing"
 	"time"
+
+	"github.com/roomlog/roomlog/client/internal/backoff"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 func TestDialErrors(t *testing.T) {
-	settled, last := 0, 0 // quic-go starts to listen on a socket a moment after opening it
-	f := startFake(t, 1, 1)
-	f.token = "secret"
-	good := f.options()
-	waitFor(t, func() bool {
-		n := transports()
-		if settled++; n != last {
-			settled, last = 0, n
-		}
-		return n > 0 && settled > 10
-	})
-	before := last - 1
+	const addr = "127.0.0.1:7400"
 	for _, tt := range []struct {
 		name    string
 		servers []string
@@ -34,17 +26,19 @@ func TestDialErrors(t *testing.T) {
 		is      error
 		words   []string
 	}{
-		{name: "no servers", opts: good, words: []string{"no servers"}},
-		{name: "no port", servers: []string{"localhost"}, opts: good, words: []string{`"localhost"`, "host:port"}},
-		{name: "empty port", servers: []string{"localhost:"}, opts: good, words: []string{"port is missing"}},
-		{name: "publisher name of 65 bytes", servers: f.addrs(), opts: append(good, WithName(strings.Repeat("n", 65))), words: []string{"65 bytes", "at most 64"}},
-		{name: "token of 5000 bytes", servers: f.addrs(), opts: append(good, WithToken(strings.Repeat("t", 5000))), words: []string{"5000 bytes"}},
-		{name: "wrong token", servers: f.addrs(), opts: append(good, WithToken("guess")), is: ErrDenied, words: []string{f.nodes[0].addr, "wrong token"}},
-		{name: "wrong CA", servers: append(f.addrs(), f.addrs()...), opts: append(good, WithTLS(&tls.Config{RootCAs: x509.NewCertPool()})), words: []string{f.nodes[0].addr, "certificate"}},
+		{name: "no servers", words: []string{"no servers"}},
+		{name: "no port", servers: []string{"localhost"}, words: []string{`"localhost"`, "host:port"}},
+		{name: "empty port", servers: []string{"localhost:"}, words: []string{"port is missing"}},
+		{name: "publisher name of 65 bytes", servers: []string{addr}, opts: []Option{WithName(strings.Repeat("n", 65))}, words: []string{"65 bytes", "at most 64"}},
+		{name: "token of 5000 bytes", servers: []string{addr}, opts: []Option{WithToken(strings.Repeat("t", 5000))}, words: []string{"5000 bytes"}},
+		{name: "wrong token", servers: []string{addr}, opts: []Option{WithToken("guess")}, is: ErrDenied, words: []string{addr, "wrong token"}},
+		{name: "wrong CA", servers: []string{addr, addr}, opts: []Option{WithTLS(&tls.Config{RootCAs: x509.NewCertPool()})}, words: []string{addr, "certificate"}},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			f.nodes[0].full.set(0)
-			_, err := Dial(within(t), tt.servers, tt.opts...)
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
+			f := startFake(t, 1, 1, func(f *fake) { f.token, f.listen = "secret", addr })
+			began := time.Now()
+			_, err := Dial(within(t), tt.servers, append(f.options(), tt.opts...)...)
+			checkElapsed(t, "Dial", began, 0)
 			if err == nil || tt.is != nil && !errors.Is(err, tt.is) {
 				t.Fatalf("%v, want %v", err, tt.is)
 			}
@@ -59,78 +53,101 @@ func TestDialErrors(t *testing.T) {
 			if n := f.nodes[0].full.count(); n > 1 {
 				t.Errorf("the server was dialed %d times, want at most once", n)
 			}
+			if left := ours(); len(left) > 0 {
+				t.Errorf("goroutines left:\n%s", strings.Join(left, "\n\n"))
+			}
+			if n := transports(); n != 1 { // n1's
+				t.Errorf("%d sockets left open", n-1)
+			}
 		})
-	}
-	if left := ours(); len(left) > 0 {
-		t.Errorf("goroutines left:\n%s", strings.Join(left, "\n\n"))
-	}
-	if n := transports() - before; n != 1 { // n1's
-		t.Errorf("%d sockets left open", n-1)
 	}
 }
 
 func TestDialNobodyThere(t *testing.T) {
-	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	for _, limit := range []time.Duration{200 * time.Millisecond, time.Hour} {
+		simtest.Subtest(t, fmt.Sprint("ctx ends after ", limit), func(t *testing.T) {
+			addr := simtest.Net(t).FreeAddr()
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			defer cancel()
+			began := time.Now()
+			_, err := Dial(ctx, []string{addr, addr}, WithDialer(simtest.Sockets(t).DialUDP))
+			if took, want := time.Since(began), min(limit, dialBudget); took != want {
+				t.Errorf("Dial took %v, want %v", took, want)
+			}
+			if !errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, context.DeadlineExceeded) != (limit < dialBudget) ||
+				strings.Count(err.Error(), addr+": ") != 1 || !strings.Contains(err.Error(), "refused") {
+				t.Errorf("%v", err)
+			}
+		})
 	}
-	addr := socket.LocalAddr().String()
-	socket.Close()
-	_, err = dialUntilRefused(t, []string{addr, addr})
-	if !errors.Is(err, context.DeadlineExceeded) || strings.Count(err.Error(), addr+": ") != 1 {
-		t.Errorf("%v", err)
-	}
-}
-
-// dialUntilRefused calls Dial until the error says that the port refuses connections. Each call
-// gets twice as much time as the one before. It returns the number of calls.
-func dialUntilRefused(t *testing.T, servers []string, opts ...Option) (dials int, err error) {
-	t.Helper()
-	for limit := 200 * time.Millisecond; limit < quiteLong; limit *= 2 {
-		ctx, cancel := context.WithTimeout(context.Background(), limit)
-		_, err = Dial(ctx, servers, opts...)
-		cancel()
-		if dials++; err == nil || strings.Contains(err.Error(), "refused") {
-			return dials, err
-		}
-	}
-	t.Fatalf("Dial never reported a refused connection: %v", err)
-	return dials, err
 }
 
 // TestDialAsksOnceForAWrongToken checks that Dial does not retry a server that refused the token
 // while other servers may still answer.
-func TestDialAsksOnceForAWrongToken(t *testing.T) {
+func TestDialAsksOnceForAWrongToken(t *testing.T) { simtest.Run(t, testDialAsksOnceForAWrongToken) }
+
+func testDialAsksOnceForAWrongToken(t *testing.T) {
 	f := startFake(t, 2, 1)
 	f.token = "secret"
 	f.nodes[1].kill()
-	dials, err := dialUntilRefused(t, f.addrs(), append(f.options(), WithToken("guess"))...)
-	if !errors.Is(err, ErrDenied) {
+	_, err := Dial(within(t), f.addrs(), append(f.options(), WithToken("guess"))...)
+	if !errors.Is(err, ErrDenied) || !strings.Contains(err.Error(), "connection refused") {
 		t.Errorf("%v", err)
 	}
-	f.await(t, "denied n1") // a Dial that was cut short may not have got that far
-	if n := 1 + len(f.events); n > dials {
-		t.Errorf("n1 was asked %d times in %d calls of Dial", n, dials)
+	f.await(t, "denied n1")
+	if n := f.nodes[0].full.count(); n != 1 {
+		t.Errorf("n1 was asked %d times, want once", n)
 	}
 }
 
-func TestDialTakesTheFirstThatAnswers(t *testing.T) {
+// TestDialerFails checks that Dial retries a dial function that fails, with growing pauses, and
+// returns its error if it never succeeds.
+func TestDialerFails(t *testing.T) { simtest.Run(t, testDialerFails) }
+
+func testDialerFails(t *testing.T) {
+	f := startFake(t, 1, 1)
+	broken := errors.New("no socket is left")
+	const failures = 8
+	var calls []time.Time
+	f.dial(t, WithDialer(func(to *net.UDPAddr) (net.PacketConn, error) {
+		if calls = append(calls, time.Now()); len(calls) <= failures {
+			return nil, broken
+		}
+		return f.sockets.DialUDP(to)
+	}))
+	if len(calls) != failures+1 {
+		t.Fatalf("the dial function was called %d times, want %d", len(calls), failures+1)
+	}
+	for i := 1; i < len(calls); i++ {
+		least, most := backoff.Retry.Range(i)
+		if pause := calls[i].Sub(calls[i-1]); pause < least || pause > most {
+			t.Errorf("pause %d took %v, want %v to %v", i, pause, least, most)
+		}
+	}
+
+	began := time.Now()
+	_, err := Dial(t.Context(), f.addrs(), WithDialer(func(*net.UDPAddr) (net.PacketConn, error) { return nil, broken }))
+	if took := time.Since(began); !errors.Is(err, broken) || took != dialBudget {
+		t.Errorf("Dial returned %v after %v, want %v after %v", err, took, broken, dialBudget)
+	}
+}
+
+func TestDialTakesTheFirstThatAnswers(t *testing.T) { simtest.Run(t, testDialTakesTheFirstThatAnswers) }
+
+func testDialTakesTheFirstThatAnswers(t *testing.T) {
 	f := startFake(t, 2, 1)
 	f.nodes[0].kill()
+	began := time.Now()
 	c := f.dial(t)
+	checkElapsed(t, "Dial", began, 0)
 	if name := c.router.home.node; name != "n2" {
 		t.Errorf("connected to %s, want n2", name)
 	}
-	// localhost may resolve to other addresses too, where no server listens.
-	_, port, _ := net.SplitHostPort(f.nodes[1].addr)
-	other, err := Dial(within(t), []string{"localhost:" + port}, WithTLS(&tls.Config{RootCAs: f.roots}))
-	if err != nil {
-		t.Fatal(err)
-	}
-	other.Close()
 }
 
-func TestNodes(t *testing.T) {
+func TestNodes(t *testing.T) { simtest.Run(t, testNodes) }
+
+func testNodes(t *testing.T) {
 	f := startFake(t, 2, 1)
 	c := f.dial(t)
 	for range 2 {
@@ -142,13 +159,10 @@ func TestNodes(t *testing.T) {
 		if fmt.Sprint(nodes) != fmt.Sprint(want) {
 			t.Errorf("%+v, want %+v", nodes, want)
 		}
-		waitFor(t, func() bool {
-			f.nodes[0].breakConns(0) // repeated, because a dial to the other node may still succeed
-			f.nodes[1].breakConns(0)
-			c.router.mu.Lock()
-			defer c.router.mu.Unlock()
-			return len(c.router.conns) == 0
-		})
+		time.Sleep(transit) // a dial to the other node may be under way
+		f.nodes[0].breakConns(0)
+		f.nodes[1].breakConns(0)
+		waitFor(t, c.alone)
 	}
 	c.Close()
 	if _, err := c.Nodes(within(t)); !errors.Is(err, ErrClosed) {
@@ -156,32 +170,25 @@ func TestNodes(t *testing.T) {
 	}
 }
 
-// TestNodesAmongMessages checks that Nodes works while messages arrive without a pause.
-func TestNodesAmongMessages(t *testing.T) {
+// TestNodesAmongMessages checks that Nodes pings the node even if a message arrives at the same
+// moment.
+func TestNodesAmongMessages(t *testing.T) { simtest.Run(t, testNodesAmongMessages) }
+
+func testNodesAmongMessages(t *testing.T) {
 	f := startFake(t, 1, 1)
 	c := f.dial(t)
-	alive := &c.router.anyConn().alive
-	ctx, cancel := context.WithCancel(t.Context())
-	var messages sync.WaitGroup
-	messages.Go(func() {
-		for ctx.Err() == nil {
-			alive.heard()
-		}
-	})
-	for range 10 {
-		if _, err := c.Nodes(within(t)); err != nil {
-			t.Error(err)
-			break
-		}
+	c.router.anyConn().alive.heard()
+	began := time.Now()
+	if _, err := c.Nodes(within(t)); err != nil {
+		t.Error(err)
 	}
-	cancel()
-	messages.Wait()
+	checkElapsed(t, "Nodes", began, 0)
 }
 
-func TestCloseLeavesNothing(t *testing.T) {
-	before := transports()
+func TestCloseLeavesNothing(t *testing.T) { simtest.Run(t, testCloseLeavesNothing) }
+
+func testCloseLeavesNothing(t *testing.T) {
 	f := startFake(t, 3, 4)
-	waitFor(t, func() bool { return transports() == before+3 })
 	c := f.dial(t)
 	for i := range 40 {
 		if _, err := c.PublishAsync(within(t), fmt.Sprintf("room %d", i), []byte("m1")); err != nil {
@@ -209,13 +216,15 @@ func TestCloseLeavesNothing(t *testing.T) {
 	if left := ours(); len(left) > 0 {
 		t.Errorf("goroutines left:\n%s", strings.Join(left, "\n\n"))
 	}
-	if n := transports() - before; n != 2 { // n1's and n3's
+	if n := transports(); n != 2 { // n1's and n3's
 		t.Errorf("%d sockets left", n-2)
 	}
 }
 
 // TestNodeComesBack checks that a client finds a node again that restarts on its port.
-func TestNodeComesBack(t *testing.T) {
+func TestNodeComesBack(t *testing.T) { simtest.Run(t, testNodeComesBack) }
+
+func testNodeComesBack(t *testing.T) {
 	f := startFake(t, 1, 1)
 	c := f.dial(t)
 	all := send(t, c, "lobby", 3)
@@ -227,12 +236,7 @@ func TestNodeComesBack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.mu.Lock()
-	err = f.nodes[0].start()
-	f.mu.Unlock()
-	if err != nil {
-		t.Fatal(err)
-	}
+	f.nodes[0].restart(t)
 	checkLog(t, f, "lobby", append(all, p))
 	if r, err := p.Wait(within(t)); err != nil || r.Seq != 4 {
 		t.Errorf("%+v, %v", r, err)
@@ -240,20 +244,25 @@ func TestNodeComesBack(t *testing.T) {
 }
 
 // TestSilentAddress: a name has several addresses, and the first one swallows every packet.
-func TestSilentAddress(t *testing.T) {
+func TestSilentAddress(t *testing.T) { simtest.Run(t, testSilentAddress) }
+
+func testSilentAddress(t *testing.T) {
 	f := startFake(t, 1, 1)
 	_, text, _ := net.SplitHostPort(f.addrs()[0])
 	port, err := strconv.Atoi(text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	silent, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 2), Port: port})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer silent.Close()
+	simtest.Net(t).Cut("silent", simtest.Host)
+	silent := simtest.Net(t).Start("silent")
+	dialer := WithDialer(func(to *net.UDPAddr) (net.PacketConn, error) {
+		if to.IP.Equal(net.IPv4(127, 0, 0, 2)) {
+			return silent.DialUDP(to)
+		}
+		return f.sockets.DialUDP(to)
+	})
 	cfg := config{}
-	for _, opt := range f.options() {
+	for _, opt := range append(f.options(), dialer) {
 		opt(&cfg)
 	}
 	if err := cfg.check(f.addrs()); err != nil {
@@ -261,10 +270,12 @@ func TestSilentAddress(t *testing.T) {
 	}
 	settings := cfg.tls.Clone()
 	settings.ServerName = "localhost"
+	began := time.Now()
 	c, _, err := cfg.dialFirst(within(t), []net.IPAddr{{IP: net.IPv4(127, 0, 0, 2)}, {IP: net.IPv4(127, 0, 0, 1)}}, port, settings, f.token)
 	if err != nil {
 		t.Fatalf("the second address was not tried in time: %v", err)
 	}
+	checkElapsed(t, "connecting", began, tryBudget/2)
 	c.kill(0, "done")
 	c.release()
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -13,25 +14,33 @@ import (
 	"fmt"
 	"math/big"
 	"net"
+	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/roomlog/roomlog/client/internal/backoff"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
+	"github.com/roomlog/roomlog/transport/sockets"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
-// fake is a cluster that speaks the protocol over loopback. Its hooks control what it does. All
+// fake is a cluster that speaks the protocol on the test's network. Its hooks control what it does. All
 // nodes share one log per partition: the fake imitates what clients see, not replication.
 type fake struct {
-	token  string
-	limits wire.Limits
-	tls    *tls.Config
-	roots  *x509.CertPool
+	sockets sockets.Network
+	listen  string // address of the only node; "" means a free port for each node
+	token   string
+	limits  wire.Limits
+	tls     *tls.Config
+	roots   *x509.CertPool
 
 	// Hooks. Set them before the first use, or hold mu.
 	onPublish   func(n *fakeNode, session wire.SessionID, p wire.Publish) act
@@ -177,7 +186,7 @@ const fakeEpoch = 1_700_000_000_000_000_000
 // startFake starts a cluster. Node p modulo nodes leads partition p.
 func startFake(t testing.TB, nodes, partitions int, set ...func(*fake)) *fake {
 	t.Helper()
-	f, err := newFake(nodes, partitions, set...)
+	f, err := newFake(simtest.Sockets(t), nodes, partitions, set...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,8 +194,9 @@ func startFake(t testing.TB, nodes, partitions int, set ...func(*fake)) *fake {
 	return f
 }
 
-func newFake(nodes, partitions int, set ...func(*fake)) (*fake, error) {
+func newFake(network sockets.Network, nodes, partitions int, set ...func(*fake)) (*fake, error) {
 	f := &fake{
+		sockets: network,
 		limits:  wire.Limits{Payload: wire.MaxPayload, Window: wire.MaxWindow, Subscriptions: 1024},
 		changed: make(chan struct{}),
 		events:  make(chan string, 1024),
@@ -215,7 +225,7 @@ func newFake(nodes, partitions int, set ...func(*fake)) (*fake, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range nodes {
-		n := &fakeNode{f: f, index: i, name: fmt.Sprintf("n%d", i+1), addr: "127.0.0.1:0", conns: make(map[*fakeConn]struct{})}
+		n := &fakeNode{f: f, index: i, name: fmt.Sprintf("n%d", i+1), addr: cmp.Or(f.listen, "127.0.0.1:0"), conns: make(map[*fakeConn]struct{})}
 		f.nodes = append(f.nodes, n)
 		if err := n.start(); err != nil {
 			return nil, err
@@ -265,7 +275,7 @@ func (f *fake) event(format string, args ...any) {
 // await waits for an event and drops the ones before it.
 func (f *fake) await(t testing.TB, want string) {
 	t.Helper()
-	timeout := time.After(quiteLong)
+	timeout := time.After(stepLimit)
 	for {
 		select {
 		case got := <-f.events:
@@ -423,7 +433,11 @@ func (p *fakePart) apply(session wire.SessionID, m wire.Publish, name string, gu
 
 // start must be called with f.mu held.
 func (n *fakeNode) start() error {
-	socket, err := net.ListenPacket("udp", n.addr)
+	addr, err := net.ResolveUDPAddr("udp", n.addr)
+	if err != nil {
+		return err
+	}
+	socket, err := n.f.sockets.ListenUDP(addr)
 	if err != nil {
 		return err
 	}
@@ -450,6 +464,16 @@ func (n *fakeNode) start() error {
 		}
 	})
 	return nil
+}
+
+// restart starts a killed node again on its port.
+func (n *fakeNode) restart(t *testing.T) {
+	t.Helper()
+	n.f.mu.Lock()
+	defer n.f.mu.Unlock()
+	if err := n.start(); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // kill stops the node without closing its connections.
@@ -908,8 +932,8 @@ func makeCert() (tls.Certificate, *x509.CertPool, error) {
 	template := &x509.Certificate{
 		SerialNumber:          big.NewInt(1),
 		Subject:               pkix.Name{CommonName: "roomlog test"},
-		NotBefore:             time.Now().Add(-time.Hour),
-		NotAfter:              time.Now().Add(24 * time.Hour),
+		NotBefore:             time.Unix(0, 0), // valid both on the wall clock and in a bubble
+		NotAfter:              simtest.Start.AddDate(1, 0, 0),
 		IsCA:                  true,
 		BasicConstraintsValid: true,
 		IPAddresses:           []net.IP{net.IPv4(127, 0, 0, 1)},
@@ -933,7 +957,11 @@ func makeCert() (tls.Certificate, *x509.CertPool, error) {
 func (f *fake) options() []Option {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return []Option{WithTLS(&tls.Config{RootCAs: f.roots}), WithToken(f.token)}
+	opts := []Option{WithTLS(&tls.Config{RootCAs: f.roots}), WithToken(f.token)}
+	if _, kernel := f.sockets.(sockets.OS); kernel {
+		return opts
+	}
+	return append(opts, WithDialer(f.sockets.DialUDP))
 }
 
 // dial connects a client to the fake and closes it when the test ends.
@@ -948,24 +976,60 @@ func (f *fake) dial(t testing.TB, opts ...Option) *Client {
 	return c
 }
 
-// quiteLong is more time than any step of a test needs, even on a busy machine. It is less than the
-// 45 s after which QUIC itself gives up on a silent node.
-const quiteLong = 40 * time.Second
+// stepLimit ends a step of a test that would otherwise wait forever. It is less than the 45 s after
+// which QUIC itself gives up on a silent node.
+const stepLimit = dialBudget
+
+// roundTrip is the longest round trip on the in-memory network.
+const roundTrip = 240 * time.Microsecond
+
+// transit is the time that packets need for a refused attempt, a handshake with another node and a
+// request there, including QUIC's pacing. It is less than the shortest pause of a client.
+const transit = 4 * time.Millisecond
+
+// checkDuration checks that a duration is between least and most, plus the time in transit.
+func checkDuration(t *testing.T, what string, got, least, most time.Duration) {
+	t.Helper()
+	if got < least || got > most+transit {
+		t.Errorf("%s took %v, want %v to %v", what, got, least, most+transit)
+	}
+}
+
+// checkElapsed checks that the time since began is want, plus the time in transit.
+func checkElapsed(t *testing.T, what string, began time.Time, want time.Duration) {
+	t.Helper()
+	checkDuration(t, what, time.Since(began), want, want)
+}
+
+// jittered lengthens d by the random share that a connection adds to its timeouts.
+func jittered(c *conn, d time.Duration) time.Duration {
+	return d + time.Duration(c.alive.spread*float64(d/4))
+}
+
+// retries returns the shortest and the longest total of the first n pauses between attempts.
+func retries(n int) (least, most time.Duration) {
+	for i := range n {
+		l, m := backoff.Retry.Range(i + 1)
+		least, most = least+l, most+m
+	}
+	return least, most
+}
 
 // unasked makes a client that never pings an idle node, so whatever it notices comes from
 // elsewhere. impatient makes one that pings soon.
 func unasked(c *config)   { c.silence = 1000 * time.Hour }
 func impatient(c *config) { c.silence = 500 * time.Millisecond }
 
-// within returns a context that ends long after the test should have finished.
+// within returns a context that ends after stepLimit.
 func within(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), quiteLong)
+	ctx, cancel := context.WithTimeout(context.Background(), stepLimit)
 	t.Cleanup(cancel)
 	return ctx
 }
 
 // transports counts the sockets that quic-go listens on, including those of fakes.
 func transports() int {
+	synctest.Wait()
 	n := 0
 	for _, g := range stacks() {
 		if strings.Contains(g, "quic-go.(*Transport).listen(") {
@@ -975,9 +1039,14 @@ func transports() int {
 	return n
 }
 
+var bubbleLabel = regexp.MustCompile(`synctest bubble \d+\b`)
+
+// stacks returns the stacks of the goroutines in the caller's bubble.
 func stacks() []string {
 	buf := make([]byte, 4<<20)
-	return strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n")
+	all := strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n")
+	own := bubbleLabel.FindString(all[0])
+	return slices.DeleteFunc(all, func(stack string) bool { return bubbleLabel.FindString(stack) != own })
 }
 
 // ours returns the stacks of goroutines that run the SDK's code, or quic-go's code for a client.

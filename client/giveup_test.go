@@ -7,13 +7,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
 // TestNotSentAgain checks that a publish is not sent again after a lost connection if its ctx has
 // ended without an answer. Later publishes use a new session, and the server learns that the old
 // one is over.
-func TestNotSentAgain(t *testing.T) {
+func TestNotSentAgain(t *testing.T) { simtest.Run(t, testNotSentAgain) }
+
+func testNotSentAgain(t *testing.T) {
 	f := startFake(t, 1, 1)
 	var attached []wire.Attach
 	f.onAttach = func(_ *fakeNode, a wire.Attach) *wire.Refused {
@@ -57,7 +60,9 @@ func TestNotSentAgain(t *testing.T) {
 
 // TestNotSentAgainAfterARefusal checks the same when the connection survives and the server has
 // refused a later attempt for a while. The error must not say that the message is not in the log.
-func TestNotSentAgainAfterARefusal(t *testing.T) {
+func TestNotSentAgainAfterARefusal(t *testing.T) { simtest.Run(t, testNotSentAgainAfterARefusal) }
+
+func testNotSentAgainAfterARefusal(t *testing.T) {
 	f := startFake(t, 1, 1)
 	scripted(f, func(_ string, times int, _ wire.SessionID, _ uint64) act {
 		switch times {

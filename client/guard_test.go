@@ -7,12 +7,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
 // TestServerWithoutGuards: the leader runs an earlier version. Publishes that need more fail and name
 // it; the others before and after them are published once and in order.
-func TestServerWithoutGuards(t *testing.T) {
+func TestServerWithoutGuards(t *testing.T) { simtest.Run(t, testServerWithoutGuards) }
+
+func testServerWithoutGuards(t *testing.T) {
 	f := startFake(t, 3, 4, func(f *fake) { f.old = true })
 	c := f.dial(t)
 	var all []*Pending
@@ -39,6 +42,10 @@ func TestServerWithoutGuards(t *testing.T) {
 // TestServerWithoutGuardsIsNotFlooded: publishes that an earlier version cannot take must not make the
 // client send the others again, nor hide why one before them was refused.
 func TestServerWithoutGuardsIsNotFlooded(t *testing.T) {
+	simtest.Run(t, testServerWithoutGuardsIsNotFlooded)
+}
+
+func testServerWithoutGuardsIsNotFlooded(t *testing.T) {
 	sent := 0
 	f := startFake(t, 1, 1, func(f *fake) {
 		f.old = true
@@ -75,7 +82,9 @@ func TestServerWithoutGuardsIsNotFlooded(t *testing.T) {
 
 // TestDeclinedInMidPipeline: publishes whose guard is against them fail alone, also if the answer is
 // lost with the connection.
-func TestDeclinedInMidPipeline(t *testing.T) {
+func TestDeclinedInMidPipeline(t *testing.T) { simtest.Run(t, testDeclinedInMidPipeline) }
+
+func testDeclinedInMidPipeline(t *testing.T) {
 	kills := 2
 	f := startFake(t, 3, 4, func(f *fake) {
 		f.onPublish = func(_ *fakeNode, _ wire.SessionID, p wire.Publish) act {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/roomlog/roomlog/client/internal/topology"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -18,7 +19,9 @@ func (n *fakeNode) askAway() {
 // TestAllNodesAskToLeave checks a client when all living nodes ask their clients to leave. It keeps
 // its connections and makes few new ones, because no other node is better for its subscribers or as
 // a standby.
-func TestAllNodesAskToLeave(t *testing.T) {
+func TestAllNodesAskToLeave(t *testing.T) { simtest.Run(t, testAllNodesAskToLeave) }
+
+func testAllNodesAskToLeave(t *testing.T) {
 	f := startFake(t, 3, 1)
 	f.nodes[2].kill()
 	c := f.dial(t, WithStandby())
@@ -59,7 +62,9 @@ func TestAllNodesAskToLeave(t *testing.T) {
 
 // TestLeftConnectionIsClosed checks that a client closes a connection that it was asked to leave
 // once nothing uses it. The client must not dial that node again, although the node would answer.
-func TestLeftConnectionIsClosed(t *testing.T) {
+func TestLeftConnectionIsClosed(t *testing.T) { simtest.Run(t, testLeftConnectionIsClosed) }
+
+func testLeftConnectionIsClosed(t *testing.T) {
 	f := startFake(t, 2, 1)
 	f.append("lobby", "a")
 	c := f.dial(t)
@@ -89,7 +94,9 @@ func TestLeftConnectionIsClosed(t *testing.T) {
 
 // TestNowhereToGo checks that a client keeps its one connection if the only node it can reach asks
 // it to leave.
-func TestNowhereToGo(t *testing.T) {
+func TestNowhereToGo(t *testing.T) { simtest.Run(t, testNowhereToGo) }
+
+func testNowhereToGo(t *testing.T) {
 	f := startFake(t, 2, 1)
 	f.nodes[1].kill()
 	f.nodes[0].away.Store(true)
@@ -110,7 +117,9 @@ func TestNowhereToGo(t *testing.T) {
 
 // TestPrepareSkipsDeadNodes checks that a client that must leave its node does not prepare
 // connections to nodes that are dead in the map.
-func TestPrepareSkipsDeadNodes(t *testing.T) {
+func TestPrepareSkipsDeadNodes(t *testing.T) { simtest.Run(t, testPrepareSkipsDeadNodes) }
+
+func testPrepareSkipsDeadNodes(t *testing.T) {
 	f := startFake(t, 6, 1)
 	c := f.dial(t)
 	for _, i := range []int{1, 2, 3, 4} {
@@ -142,17 +151,21 @@ func TestPrepareSkipsDeadNodes(t *testing.T) {
 
 // TestPrepareIsSpread checks that the clients of a stopping node do not all start their handshakes
 // with other nodes at once. They spread them over half of the time that they have.
-func TestPrepareIsSpread(t *testing.T) {
+func TestPrepareIsSpread(t *testing.T) { simtest.Run(t, testPrepareIsSpread) }
+
+func testPrepareIsSpread(t *testing.T) {
 	f := startFake(t, 2, 1)
 	const clients = 12
 	for range clients {
 		f.dial(t)
 	}
 	f.nodes[1].full.set(0)
+	began := time.Now()
 	f.nodes[0].push(&wire.GoAway{Delay: 1000})
 	for range clients {
 		f.await(t, "welcome n2")
 	}
+	checkDuration(t, "connecting", time.Since(began), 0, 500*time.Millisecond)
 	var all time.Duration
 	for _, pause := range f.nodes[1].full.pauses() {
 		all += pause

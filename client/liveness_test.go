@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestPinger checks what the pinger does each time it wakes up.
@@ -227,7 +229,9 @@ func TestAskingAgain(t *testing.T) {
 }
 
 // TestPongsOfOneSeries checks that the answers to one series of pings count once.
-func TestPongsOfOneSeries(t *testing.T) {
+func TestPongsOfOneSeries(t *testing.T) { simtest.Run(t, testPongsOfOneSeries) }
+
+func testPongsOfOneSeries(t *testing.T) {
 	var a liveness
 	a.init(maxSilence)
 	for range 3 {
@@ -249,7 +253,9 @@ func TestPongsOfOneSeries(t *testing.T) {
 
 // TestPingsInSilence checks that a silent room costs few pings. Each answered ping doubles the time
 // to the next one, until a message comes.
-func TestPingsInSilence(t *testing.T) {
+func TestPingsInSilence(t *testing.T) { simtest.Run(t, testPingsInSilence) }
+
+func testPingsInSilence(t *testing.T) {
 	f := startFake(t, 1, 1)
 	c := f.dial(t)
 	f.append("lobby", "a")
@@ -259,9 +265,14 @@ func TestPingsInSilence(t *testing.T) {
 		if m.Seq == 2 {
 			break
 		}
-		waitFor(t, func() bool { return quiet(alive) == 2 })
-		if d := threshold(alive); d < 4*minSilence {
-			t.Errorf("the next ping comes after %v", d)
+		for _, silence := range []time.Duration{minSilence, 2 * minSilence, 4 * minSilence} {
+			began := time.Now()
+			f.await(t, "ping n1")
+			checkElapsed(t, "the next ping", began, jittered(c.router.home, silence))
+		}
+		time.Sleep(roundTrip)
+		if n := quiet(alive); n != 3 {
+			t.Errorf("%d pings count as answered, want 3", n)
 		}
 		f.append("lobby", "b")
 	}
@@ -274,29 +285,22 @@ func TestPingsInSilence(t *testing.T) {
 // no message comes and the client never pings.
 func TestQuietRoomOfADeadNode(t *testing.T) {
 	for name, restart := range map[string]bool{"dead": false, "started again": true} {
-		t.Run(name, func(t *testing.T) {
+		simtest.Subtest(t, name, func(t *testing.T) {
 			f := startFake(t, 2, 1)
 			f.append("lobby", "a")
 			c := f.dial(t, unasked)
 			seqs := follow(t, c, "lobby")
 			expectSeq(t, seqs, 1)
+			began, probeAfter := time.Now(), jittered(c.router.home, knockAfter)
 			// Wait until QUIC has nothing left to send: a refused packet would reveal
 			// the dead node.
-			waitFor(t, func() bool {
-				sent := c.router.home.quic.ConnectionStats().PacketsSent
-				time.Sleep(100 * time.Millisecond)
-				return sent == c.router.home.quic.ConnectionStats().PacketsSent
-			})
+			time.Sleep(knockAfter / 2)
 			f.nodes[0].kill()
 			if restart {
-				f.mu.Lock()
-				err := f.nodes[0].start()
-				f.mu.Unlock()
-				if err != nil {
-					t.Fatal(err)
-				}
+				f.nodes[0].restart(t)
 			}
-			waitFor(t, func() bool { return len(f.events) > 0 && strings.HasSuffix(<-f.events, "lobby 2") })
+			f.await(t, "subscribe n2 lobby 2")
+			checkElapsed(t, "subscribing again", began, probeAfter)
 			f.append("lobby", "b")
 			expectSeq(t, seqs, 2)
 		})

@@ -8,9 +8,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/roomlog/roomlog/transport/sockets"
 )
 
 // TestMain runs the cluster that the examples use, and tells them where it is as a user would.
+// Examples cannot run in a bubble, so this cluster uses the kernel's sockets.
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "roomlog-client-*")
 	if err == nil {
@@ -26,7 +29,7 @@ func TestMain(m *testing.M) {
 }
 
 func startForExamples(dir string) error {
-	f, err := newFake(2, 4, func(f *fake) { f.token = "secret" })
+	f, err := newFake(sockets.OS{}, 2, 4, func(f *fake) { f.token = "secret" })
 	if err != nil {
 		return err
 	}

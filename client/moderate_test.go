@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -59,7 +60,9 @@ func (c *fakeConn) list(l wire.List) wire.Frame {
 	return answer
 }
 
-func TestRedact(t *testing.T) {
+func TestRedact(t *testing.T) { simtest.Run(t, testRedact) }
+
+func testRedact(t *testing.T) {
 	f := startFake(t, 3, 4)
 	f.append("lobby", "a", "secret", "c")
 	c := f.dial(t)
@@ -101,7 +104,9 @@ func TestRedact(t *testing.T) {
 }
 
 // TestRedactNeedsTheServer: servers of earlier versions would close the connection.
-func TestRedactNeedsTheServer(t *testing.T) {
+func TestRedactNeedsTheServer(t *testing.T) { simtest.Run(t, testRedactNeedsTheServer) }
+
+func testRedactNeedsTheServer(t *testing.T) {
 	f := startFake(t, 1, 1, func(f *fake) { f.old = true })
 	if err := f.dial(t).Redact(t.Context(), "lobby", 1); !errors.Is(err, ErrUnsupported) {
 		t.Errorf("%v, want ErrUnsupported", err)
@@ -109,7 +114,9 @@ func TestRedactNeedsTheServer(t *testing.T) {
 }
 
 // TestRooms lists rooms of all partitions, of which each sends only a few at a time.
-func TestRooms(t *testing.T) {
+func TestRooms(t *testing.T) { simtest.Run(t, testRooms) }
+
+func testRooms(t *testing.T) {
 	f := startFake(t, 2, 4)
 	var want []string
 	for i := range 50 {

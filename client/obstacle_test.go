@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -20,13 +21,17 @@ func (c *Client) alone() bool {
 
 // TestDeadClusterIsNamed checks that every call that waits for a dead cluster says so in its error.
 func TestDeadClusterIsNamed(t *testing.T) {
-	f := startFake(t, 2, 1)
-	c := f.dial(t)
-	if _, err := c.Publish(within(t), "lobby", nil); err != nil {
-		t.Fatal(err)
+	start := func(t *testing.T) *Client {
+		f := startFake(t, 2, 1)
+		c := f.dial(t)
+		if _, err := c.Publish(within(t), "lobby", nil); err != nil {
+			t.Fatal(err)
+		}
+		f.stop()
+		return c
 	}
-	f.stop()
-	t.Run("Nodes", func(t *testing.T) { // it finds the dead cluster by itself
+	simtest.Subtest(t, "Nodes", func(t *testing.T) { // it finds the dead cluster by itself
+		c := start(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() {
 			defer cancel()
@@ -37,37 +42,40 @@ func TestDeadClusterIsNamed(t *testing.T) {
 			t.Errorf("nodes %v, error %v, want context.Canceled and the refusal", nodes, err)
 		}
 	})
-	for name, call := range map[string]func(ctx context.Context) error{
-		"Publish": func(ctx context.Context) error { _, err := c.Publish(ctx, "lobby", nil); return err },
-		"Room":    func(ctx context.Context) error { _, err := c.Room(ctx, "lobby"); return err },
-		"Wait": func(ctx context.Context) error {
-			p, err := c.PublishAsync(t.Context(), "lobby", nil)
+	for name, call := range map[string]func(ctx context.Context, c *Client) error{
+		"Publish": func(ctx context.Context, c *Client) error { _, err := c.Publish(ctx, "lobby", nil); return err },
+		"Room":    func(ctx context.Context, c *Client) error { _, err := c.Room(ctx, "lobby"); return err },
+		"Wait": func(ctx context.Context, c *Client) error {
+			p, err := c.PublishAsync(context.Background(), "lobby", nil)
 			if err == nil {
 				_, err = p.Wait(ctx)
 			}
 			return err
 		},
-		"Rooms": func(ctx context.Context) error {
+		"Rooms": func(ctx context.Context, c *Client) error {
 			for _, err := range c.Rooms(ctx, "") {
 				return err
 			}
 			return nil
 		},
-		"Subscribe": func(ctx context.Context) error {
+		"Subscribe": func(ctx context.Context, c *Client) error {
 			for _, err := range c.Subscribe(ctx, "lobby") {
 				return err
 			}
 			return nil
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			// On a busy machine a call may run out of time before it begins. It then
-			// knows nothing about the cluster, so the next call gets more time.
-			err := context.DeadlineExceeded
-			for limit := 50 * time.Millisecond; err == context.DeadlineExceeded && limit < quiteLong; limit *= 2 {
-				ctx, cancel := context.WithTimeout(t.Context(), limit)
-				err = call(ctx)
-				cancel()
+		simtest.Subtest(t, name, func(t *testing.T) {
+			c := start(t)
+			c.router.home.ping()
+			waitFor(t, c.alone)
+			const limit = 50 * time.Millisecond
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			defer cancel()
+			began := time.Now()
+			err := call(ctx, c)
+			if took := time.Since(began); took != limit {
+				t.Errorf("the call took %v, want %v", took, limit)
 			}
 			if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "refused") {
 				t.Errorf("%v", err)
@@ -108,7 +116,9 @@ func TestObstacle(t *testing.T) {
 }
 
 // TestRefusalIsNamed checks that the error contains the server's reason, not only the end of ctx.
-func TestRefusalIsNamed(t *testing.T) {
+func TestRefusalIsNamed(t *testing.T) { simtest.Run(t, testRefusalIsNamed) }
+
+func testRefusalIsNamed(t *testing.T) {
 	f := startFake(t, 1, 1)
 	f.onPublish = once("m1", 1<<30, act{refuse: &wire.Refused{Code: wire.CodeUnavailable, Reason: "under repair"}})
 	c := f.dial(t)
@@ -130,36 +140,29 @@ func TestRefusalIsNamed(t *testing.T) {
 
 // TestConnectionsAreLogged checks that the log has every new connection, not only the first, and
 // says when no connection is left.
-func TestConnectionsAreLogged(t *testing.T) {
+func TestConnectionsAreLogged(t *testing.T) { simtest.Run(t, testConnectionsAreLogged) }
+
+func testConnectionsAreLogged(t *testing.T) {
 	f := startFake(t, 1, 1)
 	var log bytes.Buffer
 	c := f.dial(t, WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 	home := c.router.anyConn()
 	f.nodes[0].kill()
-	home.alive.doubt() // in case the client has not noticed yet
+	home.ping() // which is refused
 	waitFor(t, func() bool {
 		c.router.explore(0)
 		c.router.mu.Lock()
 		defer c.router.mu.Unlock()
 		return c.router.alone
 	})
-	f.mu.Lock()
-	err := f.nodes[0].start()
-	f.mu.Unlock()
-	if err != nil {
-		t.Fatal(err)
-	}
+	f.nodes[0].restart(t)
 	if _, err := c.Publish(within(t), "lobby", nil); err != nil {
 		t.Fatal(err)
 	}
-	c.Close()                       // now the log is complete
-	made := f.nodes[0].full.count() // two, or more if the server was slow to answer
-	for _, want := range []struct {
-		text        string
-		least, most int
-	}{{"msg=connected", 2, made}, {"connection lost", 1, made - 1}, {"no connection is left", 1, 1}} {
-		if n := strings.Count(log.String(), want.text); n < want.least || n > want.most {
-			t.Errorf("%q is logged %d times, want %d to %d:\n%s", want.text, n, want.least, want.most, &log)
+	c.Close() // now the log is complete
+	for text, want := range map[string]int{"msg=connected": 2, "connection lost": 1, "no connection is left": 1} {
+		if n := strings.Count(log.String(), text); n != want {
+			t.Errorf("%q is logged %d times, want %d:\n%s", text, n, want, &log)
 		}
 	}
 }

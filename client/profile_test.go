@@ -7,9 +7,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
-func TestDialProfile(t *testing.T) {
+func TestDialProfile(t *testing.T) { simtest.Run(t, testDialProfile) }
+
+func testDialProfile(t *testing.T) {
 	f := startFake(t, 2, 1, func(f *fake) { f.token = "s3cret" })
 	dir := t.TempDir()
 	write := func(name, text string) string {
@@ -22,7 +26,7 @@ func TestDialProfile(t *testing.T) {
 	}
 	write("ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.tls.Certificates[0].Certificate[0]})))
 	servers := fmt.Sprintf("servers: [%q, %q]\n", f.addrs()[0], f.addrs()[1])
-	c, err := DialProfile(within(t), write("profile.yaml", servers+"ca: ca.pem\ntoken: s3cret\n"), WithName("ann"))
+	c, err := DialProfile(within(t), write("profile.yaml", servers+"ca: ca.pem\ntoken: s3cret\n"), WithName("ann"), WithDialer(f.sockets.DialUDP))
 	if err != nil {
 		t.Fatal(err)
 	}

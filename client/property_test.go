@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -30,15 +32,10 @@ func TestAnyFaults(t *testing.T) {
 		{kill: true, apply: true},
 	}
 	rapid.Check(t, func(rt *rapid.T) {
-		f, err := newFake(2, 2)
-		if err != nil {
-			rt.Fatal(err)
-		}
-		defer f.stop()
-		f.lastWords = true
 		script := rapid.SliceOfN(rapid.IntRange(-12, len(faults)+2), 0, 60).Draw(rt, "script")
 		cancelled := rapid.SliceOfNDistinct(rapid.IntRange(0, 59), 0, 4, rapid.ID).Draw(rt, "cancelled")
-		f.onPublish = func(n *fakeNode, id wire.SessionID, p wire.Publish) act {
+		pause := time.Duration(rapid.Int64Range(0, int64(roundTrip)).Draw(rt, "pause"))
+		onPublish := func(n *fakeNode, id wire.SessionID, p wire.Publish) act {
 			if len(script) == 0 {
 				return act{}
 			}
@@ -77,31 +74,35 @@ func TestAnyFaults(t *testing.T) {
 			}
 			return a
 		}
-		run(rt, f, cancelled)
+		var err error
+		simtest.RunSerial(t, func(t *testing.T) {
+			f := startFake(t, 2, 2, func(f *fake) { f.lastWords, f.onPublish = true, onPublish })
+			err = run(f, cancelled, pause)
+		})
+		if err != nil {
+			rt.Fatal(err) // outside the bubble, so that rapid can shrink the script
+		}
 	})
 }
 
-type failer interface {
-	Errorf(string, ...any)
-	Fatal(...any)
-}
-
-// run publishes 60 messages to three rooms and checks each outcome.
-func run(t failer, f *fake, cancelled []int) {
-	ctx, cancel := context.WithTimeout(context.Background(), quiteLong)
+// run publishes 60 messages to three rooms, with a pause after each, and returns what is wrong with
+// the outcomes.
+func run(f *fake, cancelled []int, pause time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // each of 60 faults may cause a pause
 	defer cancel()
 	c, err := Dial(ctx, f.addrs(), f.options()...)
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
 	defer c.Close()
 	rooms := []string{"lobby", "hall", "yard"}
 	var all []*Pending
 	for i := range 60 {
 		mine, end := context.WithCancel(ctx)
+		defer end()
 		p, err := c.PublishAsync(mine, rooms[i%3], fmt.Appendf(nil, "m%d", i))
 		if err != nil {
-			t.Fatal(err)
+			return err
 		}
 		all = append(all, p)
 		for _, n := range cancelled {
@@ -109,11 +110,11 @@ func run(t failer, f *fake, cancelled []int) {
 				end()
 			}
 		}
-		defer end()
+		time.Sleep(pause)
 	}
 	c.Flush(ctx)
 	if ctx.Err() != nil {
-		t.Fatal("some publishes got no answer")
+		return errors.New("some publishes got no answer")
 	}
 	seqs := make(map[string]uint64)
 	for _, room := range rooms {
@@ -122,7 +123,7 @@ func run(t failer, f *fake, cancelled []int) {
 			var nr int
 			fmt.Sscanf(m.payload, "m%d", &nr)
 			if seqs[m.payload] != 0 || nr <= last {
-				t.Errorf("room %q: %s at %d, after m%d", room, m.payload, i+1, last)
+				return fmt.Errorf("room %q: %s at %d, after m%d", room, m.payload, i+1, last)
 			}
 			seqs[m.payload], last = uint64(i+1), nr
 		}
@@ -132,16 +133,19 @@ func run(t failer, f *fake, cancelled []int) {
 		have := seqs[fmt.Sprintf("m%d", i)]
 		switch {
 		case err == nil && have != r.Seq:
-			t.Errorf("m%d was acked with seq %d, but has seq %d in the log", i, r.Seq, have)
+			return fmt.Errorf("m%d was acked with seq %d, but has seq %d in the log", i, r.Seq, have)
 		case err != nil && !errors.Is(err, ErrOutcomeUnknown) && have != 0:
-			t.Errorf("m%d failed with %v, but has seq %d in the log", i, err, have)
+			return fmt.Errorf("m%d failed with %v, but has seq %d in the log", i, err, have)
 		}
 	}
+	return nil
 }
 
 // TestConcurrentPublishers publishes from many goroutines while leaders move. Each goroutine's
 // messages must stay in order.
-func TestConcurrentPublishers(t *testing.T) {
+func TestConcurrentPublishers(t *testing.T) { simtest.Run(t, testConcurrentPublishers) }
+
+func testConcurrentPublishers(t *testing.T) {
 	f := startFake(t, 3, 4)
 	c := f.dial(t)
 	var all sync.WaitGroup

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -73,7 +74,9 @@ func once(payload string, times int, do act) func(*fakeNode, wire.SessionID, wir
 	}
 }
 
-func TestPublish(t *testing.T) {
+func TestPublish(t *testing.T) { simtest.Run(t, testPublish) }
+
+func testPublish(t *testing.T) {
 	f := startFake(t, 3, 4)
 	c := f.dial(t, WithName("ann"))
 	for i := range 20 {
@@ -117,7 +120,7 @@ func TestTroubleInMidPipeline(t *testing.T) {
 		{name: "bad room", do: act{refuse: &wire.Refused{Code: wire.CodeBadRoom}}, times: 1, fails: ErrBadRoom},
 		{name: "denied", do: act{refuse: &wire.Refused{Code: wire.CodeDenied, Reason: "no right"}}, times: 1, fails: ErrDenied},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
 			f := startFake(t, 2, 2)
 			f.onPublish = once("m5", tt.times, tt.do)
 			c := f.dial(t)
@@ -149,7 +152,9 @@ func TestTroubleInMidPipeline(t *testing.T) {
 
 // TestRefusedCounterIsUsedAgain checks that the publishes after a refused one move down by one
 // counter.
-func TestRefusedCounterIsUsedAgain(t *testing.T) {
+func TestRefusedCounterIsUsedAgain(t *testing.T) { simtest.Run(t, testRefusedCounterIsUsedAgain) }
+
+func testRefusedCounterIsUsedAgain(t *testing.T) {
 	f := startFake(t, 1, 1)
 	var counters []string
 	refuse := once("m3", 1, act{refuse: &wire.Refused{Code: wire.CodeDenied}})
@@ -174,7 +179,7 @@ func TestRefusedCounterIsUsedAgain(t *testing.T) {
 
 func TestLeaderMoves(t *testing.T) {
 	for _, quietly := range []bool{false, true} {
-		t.Run(fmt.Sprintf("quietly=%v", quietly), func(t *testing.T) {
+		simtest.Subtest(t, fmt.Sprintf("quietly=%v", quietly), func(t *testing.T) {
 			f := startFake(t, 3, 1)
 			c := f.dial(t)
 			var all []*Pending
@@ -184,6 +189,7 @@ func TestLeaderMoves(t *testing.T) {
 					t.Fatal(err)
 				}
 				all = append(all, p)
+				time.Sleep(roundTrip / 2) // so that publishes are in flight when the leader moves
 				if i%20 == 10 {
 					f.lead(0, 1+i/20%2, quietly) // never back to n1
 				}
@@ -196,19 +202,26 @@ func TestLeaderMoves(t *testing.T) {
 	}
 }
 
-func TestLeaderKilled(t *testing.T) {
+func TestLeaderKilled(t *testing.T) { simtest.Run(t, testLeaderKilled) }
+
+func testLeaderKilled(t *testing.T) {
 	f := startFake(t, 3, 1)
 	// Set before the client connects, because nothing else orders the two.
 	f.onPublish = once("m10", 1, act{})
 	c := f.dial(t)
+	firstPing := jittered(c.router.home, answerSilence)
 	all := send(t, c, "lobby", 30)
 	f.await(t, "hook")
 	f.nodes[0].kill()
+	began := time.Now()
 	// The client has no connection to this node yet and must search for the leader.
 	f.lead(0, 1, false)
 	if err := c.Flush(within(t)); err != nil {
 		t.Fatal(err)
 	}
+	// The next packet reveals the closed port. At the latest, that is the ping for the missing acks.
+	_, searching := retries(3)
+	checkDuration(t, "the failover", time.Since(began), 0, firstPing+searching)
 	checkLog(t, f, "lobby", all)
 	if n := len(f.room("lobby")); n != 30 {
 		t.Errorf("%d messages in the log, want 30", n)
@@ -217,7 +230,9 @@ func TestLeaderKilled(t *testing.T) {
 
 // TestLeaderHangs checks that a client leaves a leader that does not answer a publish. Silence
 // alone is no reason: a node may have nothing to say.
-func TestLeaderHangs(t *testing.T) {
+func TestLeaderHangs(t *testing.T) { simtest.Run(t, testLeaderHangs) }
+
+func testLeaderHangs(t *testing.T) {
 	f := startFake(t, 2, 1)
 	c := f.dial(t, unasked)
 	if _, err := c.Publish(within(t), "lobby", []byte("m1")); err != nil {
@@ -225,16 +240,23 @@ func TestLeaderHangs(t *testing.T) {
 	}
 	f.nodes[0].mute.Store(true)
 	f.lead(0, 1, true)
+	// The client asks another node when it repeats its first ping.
+	began, want := time.Now(), jittered(c.router.home, answerSilence)+pingAgain
 	r, err := c.Publish(within(t), "lobby", []byte("m2"))
 	if err != nil || r.Seq != 2 {
 		t.Fatalf("%+v, %v", r, err)
 	}
+	checkElapsed(t, "the failover", began, want)
 }
 
 // TestLeaderHangsAndAnotherIsElected checks a client that is patient with its leader because
 // answers used to take long. It learns the new leader from another node and does not wait until the
 // silent one counts as dead.
 func TestLeaderHangsAndAnotherIsElected(t *testing.T) {
+	simtest.Run(t, testLeaderHangsAndAnotherIsElected)
+}
+
+func testLeaderHangsAndAnotherIsElected(t *testing.T) {
 	f := startFake(t, 3, 1)
 	c := f.dial(t)
 	if _, err := c.Publish(within(t), "lobby", []byte("m1")); err != nil {
@@ -246,9 +268,12 @@ func TestLeaderHangsAndAnotherIsElected(t *testing.T) {
 	first.alive.trip.Store(int64(maxPatience / 4))
 	f.nodes[0].mute.Store(true)
 	f.lead(0, 1, true)
+	began := time.Now()
 	if r, err := c.Publish(within(t), "lobby", []byte("m2")); err != nil || r.Seq != 2 {
 		t.Fatalf("%+v, %v", r, err)
 	}
+	// The fourth ping is the first one that is later than any recent answer.
+	checkElapsed(t, "the failover", began, jittered(first, answerSilence)+(1+2+4)*pingAgain)
 	if first.quic.Context().Err() != nil {
 		t.Error("the publish waited until the connection had ended")
 	}
@@ -256,7 +281,9 @@ func TestLeaderHangsAndAnotherIsElected(t *testing.T) {
 
 // TestSilentPublishStream: a lane opens the publish stream, and then has nothing to write, for its only caller has gone.
 // When the server gives that stream up, the rest of the connection must live on.
-func TestSilentPublishStream(t *testing.T) {
+func TestSilentPublishStream(t *testing.T) { simtest.Run(t, testSilentPublishStream) }
+
+func testSilentPublishStream(t *testing.T) {
 	f := startFake(t, 1, 1)
 	c := f.dial(t)
 	c.router.mu.Lock()
@@ -282,7 +309,9 @@ func TestSilentPublishStream(t *testing.T) {
 
 // TestPublishAfterSleep: a laptop was closed for an hour. Its connection is dead, and the server has forgotten the
 // session. The next publish must not be sent there: nobody could tell what became of it.
-func TestPublishAfterSleep(t *testing.T) {
+func TestPublishAfterSleep(t *testing.T) { simtest.Run(t, testPublishAfterSleep) }
+
+func testPublishAfterSleep(t *testing.T) {
 	f := startFake(t, 1, 1)
 	c := f.dial(t)
 	if _, err := c.Publish(within(t), "lobby", []byte("m1")); err != nil {
@@ -305,7 +334,9 @@ func TestPublishAfterSleep(t *testing.T) {
 
 // TestDoubtConnectsElsewhereOnce checks that a client that doubts a node makes one connection to
 // another node, and no more.
-func TestDoubtConnectsElsewhereOnce(t *testing.T) {
+func TestDoubtConnectsElsewhereOnce(t *testing.T) { simtest.Run(t, testDoubtConnectsElsewhereOnce) }
+
+func testDoubtConnectsElsewhereOnce(t *testing.T) {
 	f := startFake(t, 3, 1)
 	c := f.dial(t)
 	r := c.router
@@ -341,7 +372,9 @@ func TestDoubtConnectsElsewhereOnce(t *testing.T) {
 	}
 }
 
-func TestAckLost(t *testing.T) {
+func TestAckLost(t *testing.T) { simtest.Run(t, testAckLost) }
+
+func testAckLost(t *testing.T) {
 	f := startFake(t, 1, 1)
 	first := true
 	f.onPublish = func(n *fakeNode, _ wire.SessionID, p wire.Publish) act {
@@ -367,7 +400,9 @@ func TestAckLost(t *testing.T) {
 
 // TestManyRunsInAFrame checks acks in which every message has a run of its own. That happens when
 // publishes alternate between rooms.
-func TestManyRunsInAFrame(t *testing.T) {
+func TestManyRunsInAFrame(t *testing.T) { simtest.Run(t, testManyRunsInAFrame) }
+
+func testManyRunsInAFrame(t *testing.T) {
 	f := startFake(t, 1, 1)
 	f.onPublish = func(_ *fakeNode, _ wire.SessionID, p wire.Publish) act {
 		return act{noAck: p.Counter < 4000, ackAll: p.Counter == 4000}
@@ -384,7 +419,7 @@ func TestManyRunsInAFrame(t *testing.T) {
 }
 
 func TestSessionExpired(t *testing.T) {
-	t.Run("idle: no publish fails", func(t *testing.T) {
+	simtest.Subtest(t, "idle: no publish fails", func(t *testing.T) {
 		f := startFake(t, 1, 1)
 		c := f.dial(t)
 		if _, err := c.Publish(within(t), "lobby", []byte("m1")); err != nil {
@@ -401,7 +436,7 @@ func TestSessionExpired(t *testing.T) {
 			}
 		}
 	})
-	t.Run("publishes on the way: their outcome is unknown", func(t *testing.T) {
+	simtest.Subtest(t, "publishes on the way: their outcome is unknown", func(t *testing.T) {
 		f := startFake(t, 1, 1)
 		f.onPublish = func(n *fakeNode, _ wire.SessionID, p wire.Publish) act {
 			if string(p.Payload) == "m3" && p.Counter == 3 {
@@ -434,7 +469,7 @@ func TestSessionExpired(t *testing.T) {
 // while: because its session table is full, or because it does not lead yet.
 func TestSessionNotOpenedAtOnce(t *testing.T) {
 	for _, code := range []wire.Code{wire.CodeTooManySessions, wire.CodeNotLeader, wire.CodeUnavailable, wire.CodeUnknownOutcome} {
-		t.Run(code.String(), func(t *testing.T) {
+		simtest.Subtest(t, code.String(), func(t *testing.T) {
 			f := startFake(t, 1, 1)
 			opens := 0
 			f.onAttach = func(_ *fakeNode, a wire.Attach) *wire.Refused {
@@ -451,7 +486,7 @@ func TestSessionNotOpenedAtOnce(t *testing.T) {
 			checkLog(t, f, "lobby", all)
 		})
 	}
-	t.Run(wire.CodeDenied.String(), func(t *testing.T) {
+	simtest.Subtest(t, wire.CodeDenied.String(), func(t *testing.T) {
 		f := startFake(t, 1, 1)
 		f.onAttach = func(_ *fakeNode, a wire.Attach) *wire.Refused { return &wire.Refused{Code: wire.CodeDenied} }
 		c := f.dial(t)
@@ -462,7 +497,7 @@ func TestSessionNotOpenedAtOnce(t *testing.T) {
 }
 
 func TestContextEnds(t *testing.T) {
-	t.Run("never sent", func(t *testing.T) {
+	simtest.Subtest(t, "never sent", func(t *testing.T) {
 		f := startFake(t, 1, 1)
 		f.lead(0, -1, true)
 		c := f.dial(t)
@@ -483,7 +518,7 @@ func TestContextEnds(t *testing.T) {
 			t.Errorf("the next publish: %+v, %v", r, err)
 		}
 	})
-	t.Run("sent", func(t *testing.T) {
+	simtest.Subtest(t, "sent", func(t *testing.T) {
 		f := startFake(t, 1, 1)
 		f.onPublish = once("m1", 1, act{noAck: true})
 		c := f.dial(t)
@@ -504,7 +539,7 @@ func TestContextEnds(t *testing.T) {
 			t.Errorf("m2: %+v, %v", r, err)
 		}
 	})
-	t.Run("overloaded", func(t *testing.T) {
+	simtest.Subtest(t, "overloaded", func(t *testing.T) {
 		f := startFake(t, 1, 1)
 		f.onPublish = once("m1", 1<<30, act{refuse: &wire.Refused{Code: wire.CodeOverloaded, RetryAfter: 5000}})
 		c := f.dial(t)
@@ -527,7 +562,7 @@ func TestContextEnds(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 	})
-	t.Run("already ended", func(t *testing.T) {
+	simtest.Subtest(t, "already ended", func(t *testing.T) {
 		f := startFake(t, 1, 1)
 		c := f.dial(t)
 		ctx, cancel := context.WithCancel(context.Background())
@@ -536,7 +571,7 @@ func TestContextEnds(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 	})
-	t.Run("the wait only", func(t *testing.T) {
+	simtest.Subtest(t, "the wait only", func(t *testing.T) {
 		f := startFake(t, 1, 1)
 		f.lead(0, -1, true)
 		c := f.dial(t)
@@ -559,20 +594,24 @@ func TestContextEnds(t *testing.T) {
 	})
 }
 
-func TestCloseWithOutstanding(t *testing.T) {
+func TestCloseWithOutstanding(t *testing.T) { simtest.Run(t, testCloseWithOutstanding) }
+
+func testCloseWithOutstanding(t *testing.T) {
 	f := startFake(t, 2, 2)
 	f.lead(wire.PartitionOf("hall", 2), -1, true)
 	f.onPublish = once("m1", 1, act{noAck: true})
-	c := f.dial(t, func(c *config) { c.farewell = quiteLong })
+	c := f.dial(t)
 	if wire.PartitionOf("hall", 2) == wire.PartitionOf("lobby", 2) {
 		t.Fatal("both rooms are in one partition: choose other rooms")
 	}
 	unsent := send(t, c, "hall", 3)
 	sent := send(t, c, "lobby", 1)
 	f.await(t, "hook")
+	began := time.Now()
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
 	}
+	checkElapsed(t, "Close", began, 0)
 	for _, p := range unsent {
 		if _, err := p.Wait(within(t)); !errors.Is(err, ErrClosed) || errors.Is(err, ErrOutcomeUnknown) {
 			t.Errorf("unsent: %v", err)
@@ -600,7 +639,9 @@ func TestCloseWithOutstanding(t *testing.T) {
 	f.await(t, fmt.Sprintf("detach %d", wire.PartitionOf("lobby", 2)))
 }
 
-func TestOutstandingIsBounded(t *testing.T) {
+func TestOutstandingIsBounded(t *testing.T) { simtest.Run(t, testOutstandingIsBounded) }
+
+func testOutstandingIsBounded(t *testing.T) {
 	f := startFake(t, 1, 1)
 	f.lead(0, -1, true)
 	c := f.dial(t)
@@ -639,6 +680,10 @@ func TestOutstandingIsBounded(t *testing.T) {
 }
 
 func TestFlushTellsTheFirstFailureOnce(t *testing.T) {
+	simtest.Run(t, testFlushTellsTheFirstFailureOnce)
+}
+
+func testFlushTellsTheFirstFailureOnce(t *testing.T) {
 	f := startFake(t, 1, 1)
 	f.onPublish = func(n *fakeNode, _ wire.SessionID, p wire.Publish) act {
 		switch string(p.Payload) {
@@ -669,8 +714,6 @@ func TestFlushTellsTheFirstFailureOnce(t *testing.T) {
 }
 
 func TestRefusedLocally(t *testing.T) {
-	f := startFake(t, 1, 1)
-	c := f.dial(t)
 	for _, tt := range []struct {
 		name, room string
 		size       int
@@ -686,16 +729,22 @@ func TestRefusedLocally(t *testing.T) {
 		{name: "control character", room: "a\nb", want: ErrBadRoom, words: "control character"},
 		{name: "not UTF-8", room: "\xff", want: ErrBadRoom, words: "UTF-8"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
+			f := startFake(t, 1, 1)
+			c := f.dial(t)
 			_, err := c.Publish(within(t), tt.room, make([]byte, tt.size), tt.opts...)
 			if !errors.Is(err, tt.want) || err != nil && !strings.Contains(err.Error(), tt.words) {
 				t.Errorf("%v", err)
 			}
 		})
 	}
-	if _, err := c.PublishAsync(within(t), "lobby", nil, As(strings.Repeat("n", 65))); err == nil || !strings.Contains(err.Error(), "65 bytes") {
-		t.Errorf("publisher name of 65 bytes: %v", err)
-	}
+	simtest.Subtest(t, "publisher name too long", func(t *testing.T) {
+		f := startFake(t, 1, 1)
+		c := f.dial(t)
+		if _, err := c.PublishAsync(within(t), "lobby", nil, As(strings.Repeat("n", 65))); err == nil || !strings.Contains(err.Error(), "65 bytes") {
+			t.Errorf("publisher name of 65 bytes: %v", err)
+		}
+	})
 }
 
 // waitFor polls until done returns true. It is for states that have no event.

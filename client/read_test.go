@@ -7,17 +7,20 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
 func TestRead(t *testing.T) {
-	f := startFake(t, 2, 2)
-	c := f.dial(t)
-	f.append("lobby", "a", "b", "c", "d") // a second apart
-	f.append("trimmed", "a", "b", "c", "d")
-	f.trim("trimmed", 3)
-	f.append("emptied", "a", "b")
-	f.trim("emptied", 3)
+	start := func(t *testing.T) *Client {
+		f := startFake(t, 2, 2)
+		f.append("lobby", "a", "b", "c", "d") // a second apart
+		f.append("trimmed", "a", "b", "c", "d")
+		f.trim("trimmed", 3)
+		f.append("emptied", "a", "b")
+		f.trim("emptied", 3)
+		return f.dial(t)
+	}
 	second := time.Unix(0, fakeEpoch+2e9)
 	for _, tt := range []struct {
 		name, room string
@@ -41,7 +44,8 @@ func TestRead(t *testing.T) {
 		{name: "all trimmed", room: "emptied", want: "[]"},
 		{name: "all trimmed, after a message", room: "emptied", opts: []SubscribeOption{After(1)}, want: "[2-2]"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
+			c := start(t)
 			got := []string{}
 			for m, err := range c.Read(within(t), tt.room, tt.opts...) {
 				if err != nil {
@@ -54,21 +58,26 @@ func TestRead(t *testing.T) {
 			}
 		})
 	}
-	for _, seq := range []uint64{5, math.MaxUint64} {
-		beyond := new(BeyondHeadError)
-		for _, err := range c.Read(within(t), "lobby", After(seq)) {
-			if !errors.As(err, &beyond) {
-				t.Errorf("after %d: %v, want a BeyondHeadError", seq, err)
+	simtest.Subtest(t, "beyond the head", func(t *testing.T) {
+		c := start(t)
+		for _, seq := range []uint64{5, math.MaxUint64} {
+			beyond := new(BeyondHeadError)
+			for _, err := range c.Read(within(t), "lobby", After(seq)) {
+				if !errors.As(err, &beyond) {
+					t.Errorf("after %d: %v, want a BeyondHeadError", seq, err)
+				}
+			}
+			if beyond.Head != 4 {
+				t.Errorf("after %d: %+v", seq, beyond)
 			}
 		}
-		if beyond.Head != 4 {
-			t.Errorf("after %d: %+v", seq, beyond)
-		}
-	}
+	})
 }
 
 // TestUntilTimeAtARedactedMessage: the subscription ends before it, although its time does not come with the gap.
-func TestUntilTimeAtARedactedMessage(t *testing.T) {
+func TestUntilTimeAtARedactedMessage(t *testing.T) { simtest.Run(t, testUntilTimeAtARedactedMessage) }
+
+func testUntilTimeAtARedactedMessage(t *testing.T) {
 	f := startFake(t, 1, 1)
 	c := f.dial(t)
 	f.append("lobby", "a", "b", "c") // a second apart
@@ -88,7 +97,9 @@ func TestUntilTimeAtARedactedMessage(t *testing.T) {
 }
 
 // TestSubscribeUntil checks that a subscription ends by itself, also with a message that has yet to come.
-func TestSubscribeUntil(t *testing.T) {
+func TestSubscribeUntil(t *testing.T) { simtest.Run(t, testSubscribeUntil) }
+
+func testSubscribeUntil(t *testing.T) {
 	f := startFake(t, 1, 1)
 	c := f.dial(t)
 	f.append("lobby", "a", "b")
@@ -107,7 +118,9 @@ func TestSubscribeUntil(t *testing.T) {
 }
 
 // TestOnReady: whoever publishes when a subscription from now on is ready is heard.
-func TestOnReady(t *testing.T) {
+func TestOnReady(t *testing.T) { simtest.Run(t, testOnReady) }
+
+func testOnReady(t *testing.T) {
 	f := startFake(t, 2, 1)
 	c := f.dial(t)
 	f.append("lobby", "a")
@@ -129,7 +142,9 @@ func TestOnReady(t *testing.T) {
 }
 
 // TestSubscribeBatches checks that messages come together, in order, and none twice, also if a server fails between them.
-func TestSubscribeBatches(t *testing.T) {
+func TestSubscribeBatches(t *testing.T) { simtest.Run(t, testSubscribeBatches) }
+
+func testSubscribeBatches(t *testing.T) {
 	f := startFake(t, 2, 1)
 	c := f.dial(t)
 	f.append("lobby", "a", "b", "c")
@@ -163,7 +178,9 @@ func TestSubscribeBatches(t *testing.T) {
 }
 
 // TestReadOfWhatIsGone: nothing is wanted of what the room still has.
-func TestReadOfWhatIsGone(t *testing.T) {
+func TestReadOfWhatIsGone(t *testing.T) { simtest.Run(t, testReadOfWhatIsGone) }
+
+func testReadOfWhatIsGone(t *testing.T) {
 	f := startFake(t, 1, 1)
 	c := f.dial(t)
 	f.append("lobby", "a", "b", "c", "d", "e")

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -56,7 +57,9 @@ func publishWith(t *testing.T, c *Client, payload string) (*Pending, context.Can
 // TestLastWordToAnEarlierAttach checks a refusal that arrives late. A node that lost a partition
 // and won it back still refuses what the client sent before. That refusal says nothing about later
 // publishes.
-func TestLastWordToAnEarlierAttach(t *testing.T) {
+func TestLastWordToAnEarlierAttach(t *testing.T) { simtest.Run(t, testLastWordToAnEarlierAttach) }
+
+func testLastWordToAnEarlierAttach(t *testing.T) {
 	f := startFake(t, 2, 1)
 	scripted(f, func(payload string, times int, _ wire.SessionID, _ uint64) act {
 		switch {
@@ -128,7 +131,9 @@ func TestAttachedOfAnEarlierAttach(t *testing.T) {
 }
 
 // TestAttachAgainWithoutWaiting checks that publishes to an open session follow the Attach at once.
-func TestAttachAgainWithoutWaiting(t *testing.T) {
+func TestAttachAgainWithoutWaiting(t *testing.T) { simtest.Run(t, testAttachAgainWithoutWaiting) }
+
+func testAttachAgainWithoutWaiting(t *testing.T) {
 	f := startFake(t, 2, 1)
 	f.noAttached = true
 	f.onPublish = once("m2", 1, act{drop: true})
@@ -147,7 +152,7 @@ func TestAttachAgainWithoutWaiting(t *testing.T) {
 // the old session may still come. Acks do not say which Attach they answer.
 func TestNewSessionKeepsClearOfTheOld(t *testing.T) {
 	for _, owed := range []bool{true, false} {
-		t.Run(fmt.Sprintf("owed=%v", owed), func(t *testing.T) {
+		simtest.Subtest(t, fmt.Sprintf("owed=%v", owed), func(t *testing.T) {
 			f := startFake(t, 2, 1)
 			scripted(f, func(payload string, times int, _ wire.SessionID, _ uint64) act {
 				switch {
@@ -200,7 +205,7 @@ func TestEndedPublishIsNotSentAgain(t *testing.T) {
 		{name: "session expired", code: wire.CodeSessionExpired},
 		{name: "denied", code: wire.CodeDenied},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
 			f := startFake(t, 1, 1)
 			refuse := make(chan struct{})
 			scripted(f, func(payload string, times int, id wire.SessionID, _ uint64) act {
@@ -246,7 +251,7 @@ func TestEndedPublishThatMayBeInTheLog(t *testing.T) {
 		{name: "the server wants a higher one", refuse: wire.Refused{Code: wire.CodeOutOfOrder, Want: 2}, apply: true},
 		{name: "an earlier attempt got no answer", before: []act{{noAck: true}}, refuse: wire.Refused{Code: wire.CodeOverloaded, RetryAfter: 1}},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
 			f := startFake(t, 1, 1)
 			refuse := make(chan struct{})
 			scripted(f, func(payload string, times int, _ wire.SessionID, _ uint64) act {
@@ -283,6 +288,10 @@ func TestEndedPublishThatMayBeInTheLog(t *testing.T) {
 // TestRefusedBehindOneWithoutAnAnswer checks that a refusal also ends the wait for earlier
 // publishes that got no answer: the client sends them again.
 func TestRefusedBehindOneWithoutAnAnswer(t *testing.T) {
+	simtest.Run(t, testRefusedBehindOneWithoutAnAnswer)
+}
+
+func testRefusedBehindOneWithoutAnAnswer(t *testing.T) {
 	f := startFake(t, 1, 1)
 	scripted(f, func(payload string, times int, _ wire.SessionID, _ uint64) act {
 		switch {
@@ -313,7 +322,7 @@ func TestOutOfOrderWantsAnAnsweredCounter(t *testing.T) {
 		{name: "a few times", times: 3},
 		{name: "always", times: 1 << 30, fails: ErrSessionExpired},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
 			f := startFake(t, 1, 1)
 			scripted(f, func(payload string, times int, _ wire.SessionID, counter uint64) act {
 				switch {
@@ -342,7 +351,9 @@ func TestOutOfOrderWantsAnAnsweredCounter(t *testing.T) {
 
 // TestAckOutOfTurn checks that a message that is acked before an earlier one can be sent again,
 // although its caller may reuse the buffer.
-func TestAckOutOfTurn(t *testing.T) {
+func TestAckOutOfTurn(t *testing.T) { simtest.Run(t, testAckOutOfTurn) }
+
+func testAckOutOfTurn(t *testing.T) {
 	f := startFake(t, 1, 1)
 	changed := make(chan string, 1)
 	scripted(f, func(payload string, times int, _ wire.SessionID, counter uint64) act {
@@ -372,7 +383,9 @@ func TestAckOutOfTurn(t *testing.T) {
 
 // TestPublishStreamEnds checks that the client closes the connection when its publish stream ends.
 // The server may still have that stream open, and the protocol forbids a second one.
-func TestPublishStreamEnds(t *testing.T) {
+func TestPublishStreamEnds(t *testing.T) { simtest.Run(t, testPublishStreamEnds) }
+
+func testPublishStreamEnds(t *testing.T) {
 	f := startFake(t, 1, 1)
 	f.onPublish = once("m3", 2, act{end: true})
 	c := f.dial(t)
@@ -410,7 +423,9 @@ func (h *publishing) Handle(ctx context.Context, r slog.Record) error {
 
 func (h *publishing) Enabled(context.Context, slog.Level) bool { return true }
 
-func TestLogHandlerMayPublish(t *testing.T) {
+func TestLogHandlerMayPublish(t *testing.T) { simtest.Run(t, testLogHandlerMayPublish) }
+
+func testLogHandlerMayPublish(t *testing.T) {
 	f := startFake(t, 1, 1)
 	f.onPublish = once("m1", 1, act{refuse: &wire.Refused{Code: wire.CodeSessionExpired}})
 	h := &publishing{Handler: slog.DiscardHandler, told: make(chan error, 1)}

@@ -2,7 +2,9 @@ package client
 
 import (
 	"testing"
+	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -24,7 +26,9 @@ func (f *fake) ackTogether(n uint64) {
 
 // TestSilentAfterABurst checks that the server need not keep the answers to a burst until the next
 // publish, which may never come.
-func TestSilentAfterABurst(t *testing.T) {
+func TestSilentAfterABurst(t *testing.T) { simtest.Run(t, testSilentAfterABurst) }
+
+func testSilentAfterABurst(t *testing.T) {
 	f := startFake(t, 1, 1)
 	attached := make(chan wire.Attach, 10)
 	f.onAttach = func(_ *fakeNode, a wire.Attach) *wire.Refused {
@@ -37,9 +41,10 @@ func TestSilentAfterABurst(t *testing.T) {
 	if err := c.Flush(within(t)); err != nil {
 		t.Fatal(err)
 	}
-	first := <-attached
+	began, first := time.Now(), <-attached
 	select {
 	case next := <-attached:
+		checkElapsed(t, "beginning a new session", began, silent)
 		if next.Session == first.Session || !next.Open {
 			t.Errorf("the second Attach must open a new session: %+v after %+v", next, first)
 		}
@@ -54,7 +59,9 @@ func TestSilentAfterABurst(t *testing.T) {
 
 // TestNoSessionWithoutPublishes checks that a client without publishes does not keep asking for a
 // session that it was refused.
-func TestNoSessionWithoutPublishes(t *testing.T) {
+func TestNoSessionWithoutPublishes(t *testing.T) { simtest.Run(t, testNoSessionWithoutPublishes) }
+
+func testNoSessionWithoutPublishes(t *testing.T) {
 	f := startFake(t, 1, 1)
 	var refuse bool
 	f.onAttach = func(*fakeNode, wire.Attach) *wire.Refused {

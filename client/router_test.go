@@ -5,11 +5,15 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestAddressOfAnotherNode checks that a client makes few connections, and keeps none of them, when
 // another node answers at the leader's address, as behind a load balancer.
-func TestAddressOfAnotherNode(t *testing.T) {
+func TestAddressOfAnotherNode(t *testing.T) { simtest.Run(t, testAddressOfAnotherNode) }
+
+func testAddressOfAnotherNode(t *testing.T) {
 	f := startFake(t, 2, 1)
 	f.mu.Lock()
 	leader := f.nodes[1].addr

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -35,7 +36,7 @@ func expectSeq(t *testing.T, seqs <-chan uint64, want uint64) {
 		if got != want {
 			t.Fatalf("got seq %d, want %d", got, want)
 		}
-	case <-time.After(quiteLong):
+	case <-time.After(stepLimit):
 		t.Fatalf("seq %d was not delivered", want)
 	}
 }
@@ -43,7 +44,9 @@ func expectSeq(t *testing.T, seqs <-chan uint64, want uint64) {
 // TestStandby checks that a client learns over its standby connection that the node of a silent
 // room is gone, and continues on the other node at once. The node does not even refuse packets, so
 // only the notice can reveal that it is gone.
-func TestStandby(t *testing.T) {
+func TestStandby(t *testing.T) { simtest.Run(t, testStandby) }
+
+func testStandby(t *testing.T) {
 	f := startFake(t, 2, 1)
 	f.append("lobby", "a")
 	c := f.dial(t, WithStandby(), unasked)
@@ -51,15 +54,19 @@ func TestStandby(t *testing.T) {
 	seqs := follow(t, c, "lobby")
 	expectSeq(t, seqs, 1)
 	f.nodes[0].mute.Store(true)
+	began := time.Now()
 	f.nodes[1].push(&wire.Gone{Node: "n1"})
 	f.await(t, "subscribe n2 lobby 2")
+	checkElapsed(t, "the failover", began, goneAfter)
 	f.append("lobby", "b")
 	expectSeq(t, seqs, 2)
 }
 
 // TestGoneIsWrong checks that a client stays with a node that answers, even if another node reports
 // it gone.
-func TestGoneIsWrong(t *testing.T) {
+func TestGoneIsWrong(t *testing.T) { simtest.Run(t, testGoneIsWrong) }
+
+func testGoneIsWrong(t *testing.T) {
 	f := startFake(t, 2, 1)
 	f.append("lobby", "a")
 	c := f.dial(t, WithStandby())
@@ -69,7 +76,6 @@ func TestGoneIsWrong(t *testing.T) {
 	c.router.mu.Lock()
 	home := c.router.home
 	c.router.mu.Unlock()
-	home.alive.trip.Store(int64(maxPatience / 4)) // a busy machine takes its time to answer
 	for range 3 {
 		answered := home.alive.nextPong()
 		f.nodes[1].push(&wire.Gone{Node: "nobody"})
@@ -78,7 +84,7 @@ func TestGoneIsWrong(t *testing.T) {
 		case <-answered:
 		case <-home.quic.Context().Done():
 			t.Fatal("the connection to n1 has ended")
-		case <-time.After(quiteLong):
+		case <-time.After(stepLimit):
 			t.Fatal("n1 was not pinged")
 		}
 	}
@@ -102,7 +108,9 @@ func connections(c *Client) map[string]int {
 
 // TestDoubt checks that the client pings a node if a map says that the node is not alive. Nothing
 // else makes this client ping.
-func TestDoubt(t *testing.T) {
+func TestDoubt(t *testing.T) { simtest.Run(t, testDoubt) }
+
+func testDoubt(t *testing.T) {
 	f := startFake(t, 2, 2)
 	c := f.dial(t, unasked)
 	room := ""
@@ -116,13 +124,17 @@ func TestDoubt(t *testing.T) {
 	m := f.clusterMap()
 	f.mu.Unlock()
 	m.Nodes[1].Alive = false
+	began := time.Now()
 	f.nodes[0].push(&m)
 	f.await(t, "ping n2")
+	checkElapsed(t, "the ping", began, 0)
 }
 
 // TestStandbyIsReplaced checks that the client replaces a lost standby connection and does not dial
 // nodes that are not alive.
-func TestStandbyIsReplaced(t *testing.T) {
+func TestStandbyIsReplaced(t *testing.T) { simtest.Run(t, testStandbyIsReplaced) }
+
+func testStandbyIsReplaced(t *testing.T) {
 	f := startFake(t, 4, 1)
 	c := f.dial(t, WithStandby())
 	c.router.publishing() // a client that only reads would take longer
@@ -146,9 +158,11 @@ func TestStandbyIsReplaced(t *testing.T) {
 	third := other%3 + 1
 	last := third%3 + 1
 	m.Nodes[other].Alive, m.Nodes[third].Alive = false, false
+	began := time.Now()
 	f.nodes[0].push(&m)
 	f.nodes[other].kill()
 	f.await(t, fmt.Sprintf("watch n%d true", last+1))
+	checkDuration(t, "replacing the standby connection", time.Since(began), 0, publishersSpread)
 	if n := connections(c); len(n) != 2 || n["n1"] != 1 || n[f.nodes[last].name] != 1 {
 		t.Errorf("connected to %v", n)
 	}
@@ -156,7 +170,9 @@ func TestStandbyIsReplaced(t *testing.T) {
 
 // TestGoneIsTold checks what follows when a node is reported gone. Its own connection gets little
 // time to answer, the other connections get more. Repeated reports must not extend that time.
-func TestGoneIsTold(t *testing.T) {
+func TestGoneIsTold(t *testing.T) { simtest.Run(t, testGoneIsTold) }
+
+func testGoneIsTold(t *testing.T) {
 	r := newRouter(&Client{cfg: config{log: slog.New(slog.DiscardHandler)}}, nil)
 	r.learn(&wire.Map{Nodes: []wire.Node{{Name: "n1", Alive: true}, {Name: "n2", Alive: true}}}, "n1")
 	conns := map[string]*conn{}
@@ -165,6 +181,7 @@ func TestGoneIsTold(t *testing.T) {
 		c.alive.init(maxSilence)
 		conns[name], r.conns[c] = c, struct{}{}
 	}
+	time.Sleep(time.Millisecond) // a report counts only if it is newer than the last sign of life
 	r.gone("n1", "n2")
 	patience := func(name string) time.Duration {
 		s := conns[name].alive.look()
@@ -198,7 +215,9 @@ func TestStandbySpread(t *testing.T) {
 
 // TestStandbyOfPublisher checks that a publisher learns of new leaders at once over its standby
 // connection. A connection to a second leader makes the standby unnecessary.
-func TestStandbyOfPublisher(t *testing.T) {
+func TestStandbyOfPublisher(t *testing.T) { simtest.Run(t, testStandbyOfPublisher) }
+
+func testStandbyOfPublisher(t *testing.T) {
 	f := startFake(t, 3, 1)
 	c := f.dial(t, WithStandby())
 	if _, err := c.Publish(within(t), "lobby", []byte("x")); err != nil {
@@ -214,15 +233,19 @@ func TestStandbyOfPublisher(t *testing.T) {
 	f.lead(0, 1, true)
 	f.nodes[0].kill()
 	f.tell()
+	began := time.Now()
 	r, err := c.Publish(within(t), "lobby", []byte("y"))
 	if err != nil || r.Seq != 2 || r.Duplicate {
 		t.Errorf("%+v, %v", r, err)
 	}
+	checkElapsed(t, "the failover", began, 0)
 }
 
 // TestNoStandby checks a client without the option. It has one connection, and sends no request
 // that older servers would refuse.
-func TestNoStandby(t *testing.T) {
+func TestNoStandby(t *testing.T) { simtest.Run(t, testNoStandby) }
+
+func testNoStandby(t *testing.T) {
 	f := startFake(t, 2, 1)
 	c := f.dial(t)
 	if _, err := c.Publish(within(t), "lobby", []byte("x")); err != nil {

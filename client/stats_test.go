@@ -5,10 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
-func TestStats(t *testing.T) {
+func TestStats(t *testing.T) { simtest.Run(t, testStats) }
+
+func testStats(t *testing.T) {
 	f := startFake(t, 2, 1)
 	var held atomic.Bool
 	f.onPublish = func(*fakeNode, wire.SessionID, wire.Publish) act {
@@ -42,7 +45,7 @@ func TestStats(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s := c.Stats(); s.Acked != 3 || s.Unacked != 1 || s.UnackedBytes != 4 || s.AckLatency.Count != 3 || s.AckLatency.Sum <= 0 ||
+	if s := c.Stats(); s.Acked != 3 || s.Unacked != 1 || s.UnackedBytes != 4 || s.AckLatency.Count != 3 || s.AckLatency.Sum <= 0 || s.AckLatency.Sum > (1+3)*roundTrip ||
 		s.AckLatency.Upto[len(LatencyBounds)-1] != 3 || s.Retries != 0 || s.Failovers != 0 || len(s.Subscriptions) != 0 {
 		t.Errorf("before the failover: %+v", s)
 	}
@@ -54,7 +57,7 @@ func TestStats(t *testing.T) {
 	if _, err := pending.Wait(within(t)); err != nil {
 		t.Fatal(err)
 	}
-	if s := c.Stats(); s.Acked != 4 || s.Unacked != 0 || s.Failovers == 0 || s.Retries != 1 {
+	if s := c.Stats(); s.Acked != 4 || s.Unacked != 0 || s.Failovers != 1 || s.Retries != 1 {
 		t.Errorf("after the failover: %+v", s)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -60,9 +61,6 @@ func show(m Message) string {
 }
 
 func TestSubscribePlaces(t *testing.T) {
-	f := startFake(t, 2, 2)
-	c := f.dial(t)
-	f.append("lobby", "a", "b", "c", "d")
 	second := time.Unix(0, fakeEpoch+2e9)
 	for _, tt := range []struct {
 		name string
@@ -77,23 +75,33 @@ func TestSubscribePlaces(t *testing.T) {
 		{name: "from just after a time", opts: []SubscribeOption{FromTime(second.Add(1))}, want: "[3:c 4:d]"},
 		{name: "from long ago", opts: []SubscribeOption{FromTime(time.Time{})}, want: "[1:a 2:b]"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
+			f := startFake(t, 2, 2)
+			c := f.dial(t)
+			f.append("lobby", "a", "b", "c", "d")
 			if got := fmt.Sprint(collect(t, c, "lobby", 2, tt.opts...)); got != tt.want {
 				t.Errorf("got %s, want %s", got, tt.want)
 			}
 		})
 	}
-	for m := range c.Subscribe(within(t), "lobby") {
-		if m.Room != "lobby" || m.Time.UnixNano() != fakeEpoch+1e9 {
-			t.Errorf("%+v", m)
+	simtest.Subtest(t, "room and time", func(t *testing.T) {
+		f := startFake(t, 2, 2)
+		c := f.dial(t)
+		f.append("lobby", "a", "b", "c", "d")
+		for m := range c.Subscribe(within(t), "lobby") {
+			if m.Room != "lobby" || m.Time.UnixNano() != fakeEpoch+1e9 {
+				t.Errorf("%+v", m)
+			}
+			break
 		}
-		break
-	}
+	})
 }
 
 // TestFromATimeToCome subscribes from a time in the future. Earlier messages are skipped. After the
 // first match every message is delivered, whatever its time.
-func TestFromATimeToCome(t *testing.T) {
+func TestFromATimeToCome(t *testing.T) { simtest.Run(t, testFromATimeToCome) }
+
+func testFromATimeToCome(t *testing.T) {
 	f := startFake(t, 2, 1)
 	f.append("lobby", "a")
 	at := func(s int64, payload string) fakeMsg { return fakeMsg{payload: payload, time: fakeEpoch + s*1e9} }
@@ -123,7 +131,7 @@ func TestBrokenServersAreGivenUp(t *testing.T) {
 		{name: "a gap out of order", frames: []wire.Frame{&wire.Subscribed{Next: 1}, &wire.Gap{From: 9, To: 9}}, want: errOrder},
 		{name: "a frame that does not belong here", frames: []wire.Frame{&wire.Pong{}}, want: wire.ErrMalformed},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
 			f := startFake(t, 2, 1)
 			f.append("lobby", "a")
 			var times atomic.Int32
@@ -133,11 +141,17 @@ func TestBrokenServersAreGivenUp(t *testing.T) {
 			}
 			var lines []string
 			c := f.dial(t, WithLogger(slog.New(&gathering{Handler: slog.DiscardHandler, got: &lines})))
+			began := time.Now()
 			for m, err := range c.Subscribe(within(t), "lobby", After(0)) {
 				if !errors.Is(err, tt.want) {
 					t.Errorf("%+v, %v", m, err)
 				}
 			}
+			// The second attempt follows at once. If the client closes connections, one more attempt
+			// may find both nodes in their backoff.
+			least, _ := retries(hardTries - 2)
+			_, most := retries(hardTries - 1)
+			checkDuration(t, "giving up", time.Since(began), least, most)
 			c.Close()
 			if n := times.Load(); n != hardTries {
 				t.Errorf("%d attempts, want hardTries", n)
@@ -151,7 +165,9 @@ func TestBrokenServersAreGivenUp(t *testing.T) {
 
 // TestBrokenQueryIsGivenUp checks that the client also stops asking a server that answers queries
 // with invalid frames.
-func TestBrokenQueryIsGivenUp(t *testing.T) {
+func TestBrokenQueryIsGivenUp(t *testing.T) { simtest.Run(t, testBrokenQueryIsGivenUp) }
+
+func testBrokenQueryIsGivenUp(t *testing.T) {
 	f := startFake(t, 1, 1)
 	f.answer = &wire.Pong{}
 	c := f.dial(t)
@@ -161,7 +177,9 @@ func TestBrokenQueryIsGivenUp(t *testing.T) {
 }
 
 // TestQueryThatIsNotTaken checks that a query frees its stream even if the server never reads it.
-func TestQueryThatIsNotTaken(t *testing.T) {
+func TestQueryThatIsNotTaken(t *testing.T) { simtest.Run(t, testQueryThatIsNotTaken) }
+
+func testQueryThatIsNotTaken(t *testing.T) {
 	f := startFake(t, 1, 1, func(f *fake) {
 		f.limits.Subscriptions = 1
 		f.window = 100
@@ -193,7 +211,9 @@ func TestQueryThatIsNotTaken(t *testing.T) {
 
 // TestFromNowIsResolvedOnce checks that no message is lost if it is published after the client
 // asked for the last seq, and the subscription then fails before its first message.
-func TestFromNowIsResolvedOnce(t *testing.T) {
+func TestFromNowIsResolvedOnce(t *testing.T) { simtest.Run(t, testFromNowIsResolvedOnce) }
+
+func testFromNowIsResolvedOnce(t *testing.T) {
 	f := startFake(t, 2, 1)
 	f.append("lobby", "old")
 	broke := false
@@ -211,7 +231,9 @@ func TestFromNowIsResolvedOnce(t *testing.T) {
 	}
 }
 
-func TestSubscriptionResumes(t *testing.T) {
+func TestSubscriptionResumes(t *testing.T) { simtest.Run(t, testSubscriptionResumes) }
+
+func testSubscriptionResumes(t *testing.T) {
 	f := startFake(t, 3, 1)
 	c := f.dial(t)
 	f.append("lobby", "a", "b")
@@ -247,12 +269,15 @@ func TestSubscriptionResumes(t *testing.T) {
 	}
 }
 
-func TestSubscriptionOfAHangingNode(t *testing.T) {
-	t.Parallel()
+func TestSubscriptionOfAHangingNode(t *testing.T) { simtest.Run(t, testSubscriptionOfAHangingNode) }
+
+func testSubscriptionOfAHangingNode(t *testing.T) {
 	f := startFake(t, 2, 1)
 	c := f.dial(t, impatient)
 	f.append("lobby", "a")
 	var got []string
+	var began time.Time
+	var want time.Duration
 	for m, err := range c.Subscribe(within(t), "lobby") {
 		if err != nil {
 			t.Fatal(err)
@@ -261,9 +286,11 @@ func TestSubscriptionOfAHangingNode(t *testing.T) {
 		if m.Seq == 2 {
 			break
 		}
+		began, want = time.Now(), threshold(&c.router.home.alive)+deadAfter
 		f.nodes[0].mute.Store(true)
 		f.append("lobby", "b")
 	}
+	checkElapsed(t, "the failover", began, want)
 	if fmt.Sprint(got) != "[1:a 2:b]" {
 		t.Errorf("got %v", got)
 	}
@@ -288,7 +315,7 @@ func TestSubscriptionKeepsTheOrder(t *testing.T) {
 		{name: "a frame that makes no sense", frames: []wire.Frame{&wire.Subscribed{Next: 1}, &wire.Pong{}}, asked: 1},
 		{name: "redirected to any", frames: []wire.Frame{&wire.Redirect{}}, asked: 0},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
 			f := startFake(t, 2, 1)
 			f.append("lobby", "a", "b", "c", "d")
 			var asked []uint64
@@ -313,7 +340,9 @@ func TestSubscriptionKeepsTheOrder(t *testing.T) {
 	}
 }
 
-func TestGaps(t *testing.T) {
+func TestGaps(t *testing.T) { simtest.Run(t, testGaps) }
+
+func testGaps(t *testing.T) {
 	f := startFake(t, 1, 1)
 	c := f.dial(t)
 	f.append("lobby", "a", "b", "c", "d")
@@ -332,7 +361,9 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-func TestRedirected(t *testing.T) {
+func TestRedirected(t *testing.T) { simtest.Run(t, testRedirected) }
+
+func testRedirected(t *testing.T) {
 	f := startFake(t, 8, 1)
 	f.append("lobby", "a")
 	var served []string
@@ -355,14 +386,14 @@ func TestRedirected(t *testing.T) {
 }
 
 func TestBeyondHead(t *testing.T) {
-	f := startFake(t, 2, 1)
-	c := f.dial(t)
-	f.append("lobby", "a", "b")
 	for _, tt := range []struct {
 		name  string
 		after uint64
 	}{{"by one", 3}, {"far", 100}, {"the largest", math.MaxUint64}} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
+			f := startFake(t, 2, 1)
+			c := f.dial(t)
+			f.append("lobby", "a", "b")
 			var errs []error
 			for _, err := range c.Subscribe(within(t), "lobby", After(tt.after)) {
 				errs = append(errs, err)
@@ -384,7 +415,10 @@ func TestBeyondHead(t *testing.T) {
 			}
 		})
 	}
-	t.Run("at the head", func(t *testing.T) {
+	simtest.Subtest(t, "at the head", func(t *testing.T) {
+		f := startFake(t, 2, 1)
+		c := f.dial(t)
+		f.append("lobby", "a", "b")
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		go func() {
@@ -398,7 +432,10 @@ func TestBeyondHead(t *testing.T) {
 			break
 		}
 	})
-	t.Run("the client leaves a replica that lags behind", func(t *testing.T) {
+	simtest.Subtest(t, "the client leaves a replica that lags behind", func(t *testing.T) {
+		f := startFake(t, 2, 1)
+		c := f.dial(t)
+		f.append("lobby", "a", "b")
 		behind := false
 		f.mu.Lock()
 		f.onSubscribe = func(n *fakeNode, s wire.Subscribe) []wire.Frame {
@@ -419,17 +456,20 @@ func TestBeyondHead(t *testing.T) {
 }
 
 func TestSubscriptionEnds(t *testing.T) {
-	t.Parallel()
-	f := startFake(t, 1, 1)
-	c := f.dial(t, impatient)
-	f.append("lobby", "a")
-	t.Run("leaving the loop", func(t *testing.T) {
+	start := func(t *testing.T) (*fake, *Client) {
+		f := startFake(t, 1, 1)
+		f.append("lobby", "a", "b")
+		return f, f.dial(t, impatient)
+	}
+	simtest.Subtest(t, "leaving the loop", func(t *testing.T) {
+		f, c := start(t)
 		collect(t, c, "lobby", 1)
 		f.await(t, "subscribe n1 lobby 0")
-		f.append("lobby", "b") // so that the fake writes and notices that the subscriber has left
+		f.append("lobby", "c") // so that the fake writes and notices that the subscriber has left
 		f.await(t, "left lobby")
 	})
-	t.Run("ctx ends in the loop", func(t *testing.T) {
+	simtest.Subtest(t, "ctx ends in the loop", func(t *testing.T) {
+		_, c := start(t)
 		ctx, cancel := context.WithCancel(within(t))
 		defer cancel()
 		var errs []error
@@ -445,7 +485,8 @@ func TestSubscriptionEnds(t *testing.T) {
 			t.Errorf("yielded %v", errs)
 		}
 	})
-	t.Run("ctx ends while waiting", func(t *testing.T) {
+	simtest.Subtest(t, "ctx ends while waiting", func(t *testing.T) {
+		f, c := start(t)
 		ctx, cancel := context.WithCancel(within(t))
 		defer cancel()
 		var errs []error
@@ -467,7 +508,8 @@ func TestSubscriptionEnds(t *testing.T) {
 			t.Errorf("yielded %v", errs)
 		}
 	})
-	t.Run("ctx ends while the leader is asked", func(t *testing.T) {
+	simtest.Subtest(t, "ctx ends while the leader is asked", func(t *testing.T) {
+		f, c := start(t)
 		ctx, cancel := context.WithCancel(within(t))
 		defer cancel()
 		f.mu.Lock()
@@ -482,8 +524,8 @@ func TestSubscriptionEnds(t *testing.T) {
 			}
 		}
 	})
-	t.Run("client closed while waiting", func(t *testing.T) {
-		c := f.dial(t)
+	simtest.Subtest(t, "client closed while waiting", func(t *testing.T) {
+		_, c := start(t)
 		var errs []error
 		for m, err := range c.Subscribe(context.Background(), "lobby") {
 			if err != nil {
@@ -497,14 +539,16 @@ func TestSubscriptionEnds(t *testing.T) {
 			t.Errorf("yielded %v", errs)
 		}
 	})
-	t.Run("bad room", func(t *testing.T) {
+	simtest.Subtest(t, "bad room", func(t *testing.T) {
+		_, c := start(t)
 		for _, err := range c.Subscribe(within(t), "") {
 			if !errors.Is(err, ErrBadRoom) {
 				t.Errorf("%v", err)
 			}
 		}
 	})
-	t.Run("denied", func(t *testing.T) {
+	simtest.Subtest(t, "denied", func(t *testing.T) {
+		f, c := start(t)
 		f.mu.Lock()
 		f.onSubscribe = func(*fakeNode, wire.Subscribe) []wire.Frame {
 			return []wire.Frame{&wire.Error{Code: wire.CodeDenied, Reason: "no right"}}
@@ -520,7 +564,9 @@ func TestSubscriptionEnds(t *testing.T) {
 
 // TestManySubscriptions checks that the client opens another connection when it has more
 // subscriptions than one connection may carry.
-func TestManySubscriptions(t *testing.T) {
+func TestManySubscriptions(t *testing.T) { simtest.Run(t, testManySubscriptions) }
+
+func testManySubscriptions(t *testing.T) {
 	f := startFake(t, 1, 1)
 	f.limits.Subscriptions = 2
 	c := f.dial(t)
@@ -551,7 +597,9 @@ func TestManySubscriptions(t *testing.T) {
 	}
 }
 
-func TestDrainingServerIsLeft(t *testing.T) {
+func TestDrainingServerIsLeft(t *testing.T) { simtest.Run(t, testDrainingServerIsLeft) }
+
+func testDrainingServerIsLeft(t *testing.T) {
 	f := startFake(t, 2, 1)
 	f.append("lobby", "a")
 	var nodes []string
@@ -583,7 +631,9 @@ func TestDrainingServerIsLeft(t *testing.T) {
 
 // TestGoAwayPreparesPublishers checks that a client that publishes to a leaving node connects to
 // all other nodes before the leader moves, because any of them may be the next leader.
-func TestGoAwayPreparesPublishers(t *testing.T) {
+func TestGoAwayPreparesPublishers(t *testing.T) { simtest.Run(t, testGoAwayPreparesPublishers) }
+
+func testGoAwayPreparesPublishers(t *testing.T) {
 	f := startFake(t, 3, 3)
 	c := f.dial(t)
 	room := ""
@@ -599,12 +649,9 @@ func TestGoAwayPreparesPublishers(t *testing.T) {
 		defer n.mu.Unlock()
 		return len(n.conns) == 1
 	}
-	for ctx := within(t); !connected(f.nodes[1]) || !connected(f.nodes[2]); {
-		select {
-		case <-time.After(time.Millisecond):
-		case <-ctx.Done():
-			t.Fatal("the client did not connect to the other nodes")
-		}
+	time.Sleep(500*time.Millisecond + transit)
+	if !connected(f.nodes[1]) || !connected(f.nodes[2]) {
+		t.Fatal("the client did not connect to the other nodes within half of the delay")
 	}
 	f.lead(0, 2, false)
 	if _, err := c.Publish(within(t), room, []byte("b")); err != nil {
@@ -612,7 +659,9 @@ func TestGoAwayPreparesPublishers(t *testing.T) {
 	}
 }
 
-func TestRoom(t *testing.T) {
+func TestRoom(t *testing.T) { simtest.Run(t, testRoom) }
+
+func testRoom(t *testing.T) {
 	f := startFake(t, 3, 3)
 	c := f.dial(t)
 	f.append("lobby", "a", "b")

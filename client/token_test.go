@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -27,7 +28,9 @@ func (f *fake) tokenSource(context.Context) (string, error) {
 }
 
 // TestRenewToken checks that a client that renews its token neither loses nor repeats a message.
-func TestRenewToken(t *testing.T) {
+func TestRenewToken(t *testing.T) { simtest.Run(t, testRenewToken) }
+
+func testRenewToken(t *testing.T) {
 	f := startFake(t, 3, 1)
 	f.setToken("one")
 	c := f.dial(t, WithTokenSource(f.tokenSource))
@@ -68,7 +71,9 @@ func TestRenewToken(t *testing.T) {
 
 // TestRefusedToken checks that a client asks its source for another token when a server refuses
 // one.
-func TestRefusedToken(t *testing.T) {
+func TestRefusedToken(t *testing.T) { simtest.Run(t, testRefusedToken) }
+
+func testRefusedToken(t *testing.T) {
 	f := startFake(t, 1, 1)
 	f.setToken("one")
 	c := f.dial(t, WithTokenSource(f.tokenSource))
@@ -169,10 +174,12 @@ func jwt(exp, iat int64) string {
 	return "x." + base64.RawURLEncoding.EncodeToString(fmt.Appendf(nil, `{"exp":%d,"iat":%d}`, exp, iat)) + ".x"
 }
 
-func TestRenewal(t *testing.T) {
+func TestRenewal(t *testing.T) { simtest.Run(t, testRenewal) }
+
+func testRenewal(t *testing.T) {
 	now := time.Now()
 	renewal := (&tokens{fetched: now, life: 1000 * time.Second}).renewal()
-	if renewal < 690*time.Second || renewal > 800*time.Second {
+	if renewal < 700*time.Second || renewal > 800*time.Second {
 		t.Errorf("a token for 1000 s is renewed after %v", renewal)
 	}
 	if renewal := (&tokens{fetched: now}).renewal(); renewal < time.Minute {
@@ -200,7 +207,9 @@ func TestRenewal(t *testing.T) {
 
 // TestOneNodeRefusesTheToken: while no leader is known, a client asks one node after the other. One that refuses
 // its token, because it has an old list of tokens, must not end its calls.
-func TestOneNodeRefusesTheToken(t *testing.T) {
+func TestOneNodeRefusesTheToken(t *testing.T) { simtest.Run(t, testOneNodeRefusesTheToken) }
+
+func testOneNodeRefusesTheToken(t *testing.T) {
 	f := startFake(t, 2, 1, func(f *fake) { f.token = "old" })
 	c := f.dial(t)
 	f.mu.Lock()
@@ -226,7 +235,9 @@ func TestOneNodeRefusesTheToken(t *testing.T) {
 }
 
 // TestRefusalAfterAWait: only refusals of the token count against it, not the attempts before.
-func TestRefusalAfterAWait(t *testing.T) {
+func TestRefusalAfterAWait(t *testing.T) { simtest.Run(t, testRefusalAfterAWait) }
+
+func testRefusalAfterAWait(t *testing.T) {
 	f := startFake(t, 1, 1)
 	c := f.dial(t)
 	asked := 0

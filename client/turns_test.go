@@ -3,11 +3,13 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/roomlog/roomlog/client/internal/backoff"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestTurns checks that a turn passes on when its handshake is done, or after a while. So a silent
@@ -58,7 +60,9 @@ func TestTurnOfOneWhoLeaves(t *testing.T) {
 
 // TestDialServerThatIsFull checks that Dial retries a server that has too many handshakes, with
 // growing pauses.
-func TestDialServerThatIsFull(t *testing.T) {
+func TestDialServerThatIsFull(t *testing.T) { simtest.Run(t, testDialServerThatIsFull) }
+
+func testDialServerThatIsFull(t *testing.T) {
 	f := startFake(t, 1, 1)
 	f.nodes[0].full.set(3)
 	f.dial(t)
@@ -67,15 +71,16 @@ func TestDialServerThatIsFull(t *testing.T) {
 		t.Fatalf("pauses %v, want 3", pauses)
 	}
 	for i, p := range pauses {
-		if least := backoff.Crowded.First << i / 2; p < least {
-			t.Errorf("pause %v before attempt %d, want at least %v", p, i+1, least)
-		}
+		least, most := backoff.Crowded.Range(i + 1)
+		checkDuration(t, fmt.Sprint("pause ", i+1), p, least, most)
 	}
 }
 
 // TestSubscribeWhenNodesAreFull checks a subscription whose node has died. It tries the other
 // nodes, and retries full ones with pauses.
-func TestSubscribeWhenNodesAreFull(t *testing.T) {
+func TestSubscribeWhenNodesAreFull(t *testing.T) { simtest.Run(t, testSubscribeWhenNodesAreFull) }
+
+func testSubscribeWhenNodesAreFull(t *testing.T) {
 	f := startFake(t, 3, 1)
 	f.append("lobby", "one")
 	c := f.dial(t)
@@ -107,9 +112,9 @@ func TestSubscribeWhenNodesAreFull(t *testing.T) {
 		asked += len(n.asked)
 		n.mu.Unlock()
 		for i, p := range n.pauses() {
-			if least := backoff.Crowded.First << i / 2; p < least {
-				t.Errorf("a node was asked again after %v, want at least %v", p, least)
-			}
+			// The subscription may be in a pause of its own when that of the node ends.
+			least, most := backoff.Crowded.Range(i + 1)
+			checkDuration(t, fmt.Sprint("pause ", i+1), p, least, most+backoff.Retry.Longest)
 		}
 	}
 	if asked < 5 || asked > 7 {
