@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 func TestUntilBeat(t *testing.T) {
@@ -34,26 +37,23 @@ func beatInto(n *Network, results chan<- beaten, group uint32, hurry bool) {
 	results <- beaten{group, a, err}
 }
 
-// awaitBeats waits until the given number of beats of n1 are waiting to be sent.
-func awaitBeats(t *testing.T, n *Network, count int) {
+// checkBeats checks that the given number of beats of n1 are waiting to be sent.
+func checkBeats(t *testing.T, n *Network, count int) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
-		g := n.peers["n2"].out.dialer.beats
-		g.mu.Lock()
-		waiting := g.count
-		g.mu.Unlock()
-		if waiting == count {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%d beats are waiting, want %d", waiting, count)
-		}
+	synctest.Wait()
+	g := n.peers["n2"].out.dialer.beats
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.count != count {
+		t.Fatalf("%d beats are waiting, want %d", g.count, count)
 	}
 }
 
 // TestBeatsGoTogether checks that beats wait for each other. A hurried beat sends all of them, and
 // so does HurryBeats. Each beat gets the answer of its own group.
-func TestBeatsGoTogether(t *testing.T) {
+func TestBeatsGoTogether(t *testing.T) { simtest.Run(t, testBeatsGoTogether) }
+
+func testBeatsGoTogether(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1 := c.start("n1", func(cfg *Config) { cfg.BeatEvery = 1000 * time.Hour })
 	late := make(chan func())
@@ -77,6 +77,7 @@ func TestBeatsGoTogether(t *testing.T) {
 	results := make(chan beaten, 10)
 	check := func(count int) {
 		t.Helper()
+		defer checkElapsed(t, "answering", time.Now(), 0)
 		for range count {
 			select {
 			case r := <-results:
@@ -92,11 +93,11 @@ func TestBeatsGoTogether(t *testing.T) {
 	for group := range uint32(6) {
 		go beatInto(n1, results, group, false)
 	}
-	awaitBeats(t, n1, 6)
+	checkBeats(t, n1, 6)
 	n1.HurryBeats()
 	check(6)
 	go beatInto(n1, results, 1, false)
-	awaitBeats(t, n1, 1)
+	checkBeats(t, n1, 1)
 	go beatInto(n1, results, 2, true)
 	check(2)
 
@@ -104,6 +105,7 @@ func TestBeatsGoTogether(t *testing.T) {
 	go beatInto(n1, results, 6, true)
 	say := <-late
 	go beatInto(n1, results, 7, true)
+	time.Sleep(beatAnswerPause) // an answer waits this long for the others
 	check(1)
 	say()
 	check(1)
@@ -124,7 +126,9 @@ func TestBeatsGoTogether(t *testing.T) {
 
 // TestBeatsByTheClock checks that waiting beats are sent at the next multiple of BeatEvery, even
 // without a hurried one.
-func TestBeatsByTheClock(t *testing.T) {
+func TestBeatsByTheClock(t *testing.T) { simtest.Run(t, testBeatsByTheClock) }
+
+func testBeatsByTheClock(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1 := c.start("n1", func(cfg *Config) { cfg.BeatEvery = 10 * time.Millisecond })
 	c.start("n2", func(cfg *Config) {
@@ -132,15 +136,19 @@ func TestBeatsByTheClock(t *testing.T) {
 	})
 	awaitUp(t, n1, "n2")
 	for range 20 {
+		began := time.Now()
 		if _, err := n1.Beat(soon(t), "n2", Beat{Group: 1}, false); err != nil {
 			t.Fatal(err)
 		}
+		checkElapsed(t, "a beat", began, untilBeat(began, n1.cfg.BeatEvery))
 	}
 }
 
 // TestAnswersGoTogether checks that the answers to beats that arrived together are sent together,
 // although each group answers at once.
-func TestAnswersGoTogether(t *testing.T) {
+func TestAnswersGoTogether(t *testing.T) { simtest.Run(t, testAnswersGoTogether) }
+
+func testAnswersGoTogether(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	c.start("n1", func(cfg *Config) {
 		cfg.OnBeat = func(_ string, b Beat, answer func(BeatAnswer, bool)) { answer(BeatAnswer{Term: b.Term}, true) }
@@ -163,9 +171,7 @@ func TestAnswersGoTogether(t *testing.T) {
 			got += n
 		}
 	}
-	// A busy machine may split some rounds, because an answer waits for the others only for a
-	// short time.
-	if reads > 3*rounds {
-		t.Errorf("%d answers came in %d reads, want about one read per round", rounds*beats, reads)
+	if reads != rounds {
+		t.Errorf("%d answers came in %d reads, want one read per round", rounds*beats, reads)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // deaths sends the nodes that OnDead reports to a channel.
@@ -16,7 +18,9 @@ func deaths(into chan string) func(*Config) {
 // TestDeathIsSeen checks that all nodes that had a link to a node find it dead when its process is
 // gone, and that they agree. A node that was never linked is not dead. A node that returns is
 // alive.
-func TestDeathIsSeen(t *testing.T) {
+func TestDeathIsSeen(t *testing.T) { simtest.Run(t, testDeathIsSeen) }
+
+func testDeathIsSeen(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	dead1, dead2 := make(chan string, 9), make(chan string, 9)
 	n1, n2, n3 := c.start("n1", deaths(dead1)), c.start("n2", deaths(dead2)), c.start("n3")
@@ -25,12 +29,16 @@ func TestDeathIsSeen(t *testing.T) {
 	}
 	awaitUp(t, n1, "n2")
 	awaitUp(t, n2, "n1")
+	began := time.Now()
 	if dead, err := n1.AskDead(soon(t), "n2", "n3"); err != nil || dead {
 		t.Errorf("n2 says that the living node n3 is dead: %v, %v", dead, err)
 	}
+	checkElapsed(t, "the answer about a living node", began, verdictWait)
 	if dead, err := n1.AskDead(soon(t), "n2", "nobody"); err != nil || dead {
 		t.Errorf("n2 says that an unknown node is dead: %v, %v", dead, err)
 	}
+	time.Sleep(c.timing.retryMax) // a link that ends sooner is dialed again only after a pause
+	began = time.Now()
 	n3.Close()
 	for _, dead := range []chan string{dead1, dead2} {
 		select {
@@ -42,6 +50,7 @@ func TestDeathIsSeen(t *testing.T) {
 			t.Fatal("no node found n3 dead")
 		}
 	}
+	checkElapsed(t, "finding n3 dead", began, 0)
 	if dead, err := n1.AskDead(soon(t), "n2", "n3"); err != nil || !dead {
 		t.Errorf("n2 does not say that n3 is dead: %v, %v", dead, err)
 	}
@@ -75,7 +84,9 @@ func TestLinkEndsDeath(t *testing.T) {
 
 // TestDeathAfterALink checks that a node that dies right after it opened a link is found dead, even
 // if it was dead before. That happens when the hello of a dying process is read late.
-func TestDeathAfterALink(t *testing.T) {
+func TestDeathAfterALink(t *testing.T) { simtest.Run(t, testDeathAfterALink) }
+
+func testDeathAfterALink(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	dead := make(chan string, 9)
 	n1, n2 := c.start("n1", deaths(dead)), c.start("n2")
@@ -112,7 +123,9 @@ func TestDeathIsReportedOnce(t *testing.T) {
 }
 
 // TestCutLinkIsNoDeath checks that a node does not count as dead because its link ends.
-func TestCutLinkIsNoDeath(t *testing.T) {
+func TestCutLinkIsNoDeath(t *testing.T) { simtest.Run(t, testCutLinkIsNoDeath) }
+
+func testCutLinkIsNoDeath(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	dead := make(chan string, 9)
 	n1 := c.start("n1", deaths(dead))

@@ -1,10 +1,16 @@
 package peer
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
+)
 
 // TestDrained checks that all nodes learn that a node is drained, including those that link later.
 // A new process of that node is not drained.
-func TestDrained(t *testing.T) {
+func TestDrained(t *testing.T) { simtest.Run(t, testDrained) }
+
+func testDrained(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	n1, n2 := c.start("n1"), c.start("n2")
 	drained := func(n *Network) bool { return n.Status()[0].Drained } // n1

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // marksOf makes a node send the marks that it gets to the returned channel.
@@ -30,7 +32,9 @@ func expect(t *testing.T, got <-chan string, want string) {
 	}
 }
 
-func TestMarksReachEveryNode(t *testing.T) {
+func TestMarksReachEveryNode(t *testing.T) { simtest.Run(t, testMarksReachEveryNode) }
+
+func testMarksReachEveryNode(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	var at2, at3 chan string
 	n1 := c.start("n1")
@@ -78,10 +82,12 @@ func withGroups(c *cluster, name string, count uint32, change func(*Config)) *Ne
 
 // TestSlowMarksHoldNothingUp checks that a slow OnMark does not end the link, and still gets the
 // newest marks.
-func TestSlowMarksHoldNothingUp(t *testing.T) {
+func TestSlowMarksHoldNothingUp(t *testing.T) { simtest.Run(t, testSlowMarksHoldNothingUp) }
+
+func testSlowMarksHoldNothingUp(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1 := c.start("n1")
-	entered, release := make(chan struct{}, 16), make(chan struct{})
+	entered, release := make(chan struct{}, 4096), make(chan struct{})
 	got := make(chan uint64, 4096)
 	n2 := withGroups(c, "n2", 3, func(cfg *Config) {
 		cfg.OnMark = func(_ string, m Mark) {
@@ -98,6 +104,7 @@ func TestSlowMarksHoldNothingUp(t *testing.T) {
 	for i := range uint64(1000) {
 		n1.SendMark(Mark{Group: 1, Index: 2 + i})
 	}
+	time.Sleep(2 * c.timing.silence)
 	// Sent after the marks on the same link.
 	if _, err := n1.Ask(soon(t), "n2", 1); !errors.Is(err, ErrNoAnswer) {
 		t.Errorf("ask: %v", err)
@@ -106,10 +113,6 @@ func TestSlowMarksHoldNothingUp(t *testing.T) {
 		t.Error("the link went down")
 	}
 	close(release)
-	go func() {
-		for range entered {
-		}
-	}()
 	for last := uint64(0); last != 1001; {
 		select {
 		case next := <-got:
@@ -123,7 +126,9 @@ func TestSlowMarksHoldNothingUp(t *testing.T) {
 	}
 }
 
-func TestAsk(t *testing.T) {
+func TestAsk(t *testing.T) { simtest.Run(t, testAsk) }
+
+func testAsk(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	n1 := c.start("n1")
 	want := State{Leader: "n3", Term: 7, Last: 99}
@@ -157,7 +162,9 @@ func TestAsk(t *testing.T) {
 
 // TestAskHeir checks that an heir answers when it is ready, and that other questions do not wait
 // for that. If a node is already preparing for maxHeirs groups, it answers without preparing.
-func TestAskHeir(t *testing.T) {
+func TestAskHeir(t *testing.T) { simtest.Run(t, testAskHeir) }
+
+func testAskHeir(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1 := c.start("n1")
 	preparing, ready := make(chan uint32, 2*maxHeirs), make(chan struct{})
@@ -206,7 +213,9 @@ func TestAskHeir(t *testing.T) {
 
 // TestAskASlowNode checks that a node that answers slowly keeps its link. Callers can give up at
 // any time, and do so when the link ends. Questions beyond the limits wait or are dropped.
-func TestAskASlowNode(t *testing.T) {
+func TestAskASlowNode(t *testing.T) { simtest.Run(t, testAskASlowNode) }
+
+func testAskASlowNode(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1 := c.start("n1")
 	entered, release := make(chan struct{}, 1024), make(chan struct{})
@@ -271,7 +280,9 @@ func TestAskASlowNode(t *testing.T) {
 }
 
 // TestManyMarks checks that all marks arrive, even if there are more than fit in one write.
-func TestManyMarks(t *testing.T) {
+func TestManyMarks(t *testing.T) { simtest.Run(t, testManyMarks) }
+
+func testManyMarks(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	const groups = 3*takenAtOnce + 1
 	n1 := c.start("n1")
@@ -296,7 +307,9 @@ func TestManyMarks(t *testing.T) {
 
 // TestPushes checks that the newest push of each group arrives at its node, unless the link to that
 // node is down.
-func TestPushes(t *testing.T) {
+func TestPushes(t *testing.T) { simtest.Run(t, testPushes) }
+
+func testPushes(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	n1 := c.start("n1")
 	if n1.SendPush("n2", Push{Group: 1, Index: 1, Term: 1}) || n1.SendPush("n9", Push{}) {
@@ -343,7 +356,9 @@ func TestPushes(t *testing.T) {
 	}
 }
 
-func TestAskEndsWithTheLink(t *testing.T) {
+func TestAskEndsWithTheLink(t *testing.T) { simtest.Run(t, testAskEndsWithTheLink) }
+
+func testAskEndsWithTheLink(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1 := c.start("n1")
 	entered, release := make(chan struct{}, 1), make(chan struct{})
@@ -393,7 +408,7 @@ func TestFramesThatEndALink(t *testing.T) {
 		{"a verdict from the dialer", goldenVerdict.append(nil), "type 10 in the wrong direction"},
 		{"beyond the bound", []byte{0xff, 0xff}, "65535 bytes"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
 			c := newCluster(t, "n1", "n2")
 			j := newJournal()
 			c.start("n1", logTo(j))
@@ -419,6 +434,10 @@ func TestFramesThatEndALink(t *testing.T) {
 }
 
 func TestFramesThatAnAcceptorMustNotSend(t *testing.T) {
+	simtest.Run(t, testFramesThatAnAcceptorMustNotSend)
+}
+
+func testFramesThatAnAcceptorMustNotSend(t *testing.T) {
 	for _, bad := range []frame{goldenMark, goldenAsk, goldenPush, goldenBeat, goldenSuspect} {
 		c := newCluster(t, "n1", "n2")
 		j := newJournal()
@@ -430,7 +449,9 @@ func TestFramesThatAnAcceptorMustNotSend(t *testing.T) {
 
 // TestQuestionsAreBounded sends questions by hand and checks that each answer has the nonce of its
 // question. Questions beyond the limit need no answer.
-func TestQuestionsAreBounded(t *testing.T) {
+func TestQuestionsAreBounded(t *testing.T) { simtest.Run(t, testQuestionsAreBounded) }
+
+func testQuestionsAreBounded(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	entered, release := make(chan struct{}, 1024), make(chan struct{})
 	c.start("n1", func(cfg *Config) {

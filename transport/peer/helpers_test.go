@@ -11,19 +11,36 @@ import (
 	"log/slog"
 	"math/big"
 	"net"
+	"regexp"
 	"runtime"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/credentials"
 
 	"github.com/hashicorp/raft"
 )
 
-// patience limits every wait in these tests. No wait takes nearly as long.
-const patience = time.Minute
+// patience ends a wait that would otherwise last forever. It is longer than the timeouts of a link.
+const patience = 10 * time.Second
+
+// roundTrip is the longest round trip on the in-memory network.
+const roundTrip = 240 * time.Microsecond
+
+// transit is the time that TCP, TLS, a hello and a request need on the in-memory network. It is
+// less than the shortest pause of a Network.
+const transit = 4 * roundTrip
+
+// checkElapsed checks that the time since began is want, plus the time in transit.
+func checkElapsed(t *testing.T, what string, began time.Time, want time.Duration) {
+	t.Helper()
+	if took := time.Since(began); took < want || took > want+transit {
+		t.Errorf("%s took %v, want %v to %v", what, took, want, want+transit)
+	}
+}
 
 func soon(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -155,7 +172,6 @@ type cluster struct {
 func newCluster(t testing.TB, names ...string) *cluster {
 	t.Helper()
 	c := &cluster{t: t, ca: newAuthority(t), listeners: make(map[string]net.Listener), members: make(map[string]string), timing: defaultTiming}
-	c.timing.silence, c.timing.probe = patience, patience // a busy machine must not end links
 	for _, name := range names {
 		l := loopback(t)
 		c.listeners[name] = l
@@ -166,7 +182,7 @@ func newCluster(t testing.TB, names ...string) *cluster {
 
 func loopback(t testing.TB) net.Listener {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := simtest.Sockets(t).Listen("127.0.0.1:0")
 	must(t, err)
 	t.Cleanup(func() { l.Close() })
 	return l
@@ -176,6 +192,7 @@ func (c *cluster) config(name string) Config {
 	return Config{
 		Node: name, Addr: c.members[name], Members: c.members, Cluster: "n1,n2,n3/16",
 		Credentials: credentials.New(c.ca.certFor(c.t, name), c.ca.pool), Info: []byte("info of " + name), Logger: slog.New(newJournal()),
+		Sockets: simtest.Sockets(c.t),
 	}
 }
 
@@ -191,7 +208,7 @@ func (c *cluster) start(name string, change ...func(*Config)) *Network {
 	delete(c.listeners, name)
 	if l == nil {
 		var err error
-		l, err = net.Listen("tcp", cfg.Addr)
+		l, err = cfg.Sockets.Listen(cfg.Addr)
 		must(c.t, err)
 	}
 	n := start(cfg, c.timing, l)
@@ -234,14 +251,21 @@ type caller struct {
 	*tls.Conn
 }
 
+// dial opens a TCP connection to a node, and closes it when the test ends.
+func (c *cluster) dial(node string) net.Conn {
+	c.t.Helper()
+	raw, err := simtest.Sockets(c.t).Dial(soon(c.t), c.members[node])
+	must(c.t, err)
+	c.t.Cleanup(func() { raw.Close() })
+	return raw
+}
+
 // call connects to a node with the given certificate.
 func (c *cluster) call(node string, cert tls.Certificate) *caller {
 	c.t.Helper()
-	raw, err := net.Dial("tcp", c.members[node])
-	must(c.t, err)
+	raw := c.dial(node)
 	raw.SetDeadline(time.Now().Add(patience))
 	conn := tls.Client(raw, clientTLS(Config{Credentials: credentials.New(cert, c.ca.pool)}, node))
-	c.t.Cleanup(func() { raw.Close() })
 	must(c.t, conn.Handshake())
 	return &caller{t: c.t, raw: raw, Conn: conn}
 }
@@ -278,11 +302,17 @@ func accept(t testing.TB, l raft.StreamLayer) net.Conn {
 	}
 }
 
-// ours returns the stacks of this package's own goroutines.
+var bubbleLabel = regexp.MustCompile(`synctest bubble \d+\b`)
+
+// ours returns the stacks of this package's own goroutines in the caller's bubble.
 func ours() []string {
 	buf := make([]byte, 4<<20)
 	var found []string
-	for _, stack := range strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
+	all := strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n")
+	for _, stack := range all {
+		if bubbleLabel.FindString(stack) != bubbleLabel.FindString(all[0]) {
+			continue
+		}
 		if strings.Contains(stack, "peer.(*Network)") || strings.Contains(stack, "peer.(*link)") || strings.Contains(stack, "peer.(*layer)") {
 			found = append(found, stack)
 		}

@@ -6,11 +6,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestBarredNode checks that a node whose Info is refused gets neither a link nor streams, and
 // learns the reason.
-func TestBarredNode(t *testing.T) {
+func TestBarredNode(t *testing.T) { simtest.Run(t, testBarredNode) }
+
+func testBarredNode(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	j := newJournal()
 	n1 := c.start("n1", logTo(j), func(cfg *Config) {
@@ -51,9 +55,10 @@ func TestBarredNode(t *testing.T) {
 
 // TestStreamOfAnUnknownProcess checks that a node accepts streams only from processes that it has
 // checked.
-func TestStreamOfAnUnknownProcess(t *testing.T) {
+func TestStreamOfAnUnknownProcess(t *testing.T) { simtest.Run(t, testStreamOfAnUnknownProcess) }
+
+func testStreamOfAnUnknownProcess(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
-	c.timing.identify = 10 * time.Millisecond
 	look := make(chan struct{})
 	n1 := c.start("n1", func(cfg *Config) {
 		cfg.Admit = func(string, []byte) error { <-look; return nil }
@@ -65,9 +70,11 @@ func TestStreamOfAnUnknownProcess(t *testing.T) {
 	open := func() status {
 		return c.call("n1", cert).hello(hello{kind: kindStream, instance: n2.instance, from: "n2", to: "n1", cluster: "n1,n2,n3/16"}).status
 	}
+	began := time.Now()
 	if got := open(); got != statusNoLink {
 		t.Errorf("before n1 has checked the process: status %v, want no-link", got)
 	}
+	checkElapsed(t, "refusing the stream", began, c.timing.identify)
 	close(look)
 	awaitUp(t, n1, "n2")
 	if got := open(); got != statusOK {
@@ -75,7 +82,9 @@ func TestStreamOfAnUnknownProcess(t *testing.T) {
 	}
 }
 
-func TestClaim(t *testing.T) {
+func TestClaim(t *testing.T) { simtest.Run(t, testClaim) }
+
+func testClaim(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	claims := make(chan string, 10)
 	c.start("n1", func(cfg *Config) {
@@ -102,7 +111,9 @@ func TestClaim(t *testing.T) {
 
 // TestClaimAtOnce checks a claim that arrives after its process was admitted and before the link is
 // up. It must count for the Info of that process, not of the previous one.
-func TestClaimAtOnce(t *testing.T) {
+func TestClaimAtOnce(t *testing.T) { simtest.Run(t, testClaimAtOnce) }
+
+func testClaimAtOnce(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	claims := make(chan string, 1)
 	n1 := c.start("n1", func(cfg *Config) {
@@ -123,7 +134,9 @@ func TestClaimAtOnce(t *testing.T) {
 	}
 }
 
-func TestSetInfo(t *testing.T) {
+func TestSetInfo(t *testing.T) { simtest.Run(t, testSetInfo) }
+
+func testSetInfo(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1 := c.start("n1")
 	must(t, n1.SetInfo([]byte("changed")))

@@ -6,6 +6,8 @@ import (
 	"io"
 	"testing"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // leadsOf makes a node send the Leads that it gets to the returned channel.
@@ -19,7 +21,9 @@ func leadsOf(cfg *Config) chan string {
 
 func allKnowLeads(cfg *Config) { cfg.KnowsLeads = func([]byte) bool { return true } }
 
-func TestLeadsReachEveryNode(t *testing.T) {
+func TestLeadsReachEveryNode(t *testing.T) { simtest.Run(t, testLeadsReachEveryNode) }
+
+func testLeadsReachEveryNode(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	var at2, at3 chan string
 	n1 := c.start("n1", allKnowLeads)
@@ -45,7 +49,7 @@ func TestLeadsToAnOlderNode(t *testing.T) {
 		"by its Info": func(info []byte) bool { return len(info) > 0 },
 		"by default":  nil,
 	} {
-		t.Run(name, func(t *testing.T) {
+		simtest.Subtest(t, name, func(t *testing.T) {
 			c := newCluster(t, "n1", "n2")
 			c.timing.ping = time.Millisecond
 			frames := make(chan frame)
@@ -77,7 +81,9 @@ func TestLeadsToAnOlderNode(t *testing.T) {
 }
 
 // TestLeadInTheWrongDirection checks that only the node that dialed a link sends Leads on it.
-func TestLeadInTheWrongDirection(t *testing.T) {
+func TestLeadInTheWrongDirection(t *testing.T) { simtest.Run(t, testLeadInTheWrongDirection) }
+
+func testLeadInTheWrongDirection(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	answering(t, c, func(conn *tls.Conn) {
 		conn.Write(goldenLead.append(nil))

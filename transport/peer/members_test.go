@@ -14,6 +14,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // without returns the members but those named.
@@ -47,7 +49,9 @@ func labels(t *testing.T, n *Network) map[string]bool {
 
 // TestMemberLeavesAndReturns removes a node while everything between it and the others is under way.
 // The node is refused and knows why. It is linked again when it is a member again.
-func TestMemberLeavesAndReturns(t *testing.T) {
+func TestMemberLeavesAndReturns(t *testing.T) { simtest.Run(t, testMemberLeavesAndReturns) }
+
+func testMemberLeavesAndReturns(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	dead := make(chan string, 9)
 	n1 := c.start("n1", deaths(dead))
@@ -124,7 +128,9 @@ func TestMemberLeavesAndReturns(t *testing.T) {
 }
 
 // TestOldMembersProveNothing: a node that may know only old members does not call others strangers.
-func TestOldMembersProveNothing(t *testing.T) {
+func TestOldMembersProveNothing(t *testing.T) { simtest.Run(t, testOldMembersProveNothing) }
+
+func testOldMembersProveNothing(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	var knows atomic.Bool
 	c.start("n1", func(cfg *Config) { cfg.Members, cfg.KnowsMembers = c.without("n2"), knows.Load })
@@ -139,7 +145,9 @@ func TestOldMembersProveNothing(t *testing.T) {
 
 // TestNewMemberIsLinked adds nodes to a node that was alone. Nodes that were not told yet refuse the
 // new one.
-func TestNewMemberIsLinked(t *testing.T) {
+func TestNewMemberIsLinked(t *testing.T) { simtest.Run(t, testNewMemberIsLinked) }
+
+func testNewMemberIsLinked(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	n1 := c.start("n1", func(cfg *Config) { cfg.Members = c.without("n2", "n3") })
 	n1.SendMark(Mark{Group: 1, Index: 4096, Hash: 1})
@@ -168,7 +176,9 @@ func TestNewMemberIsLinked(t *testing.T) {
 
 // TestMemberChangesAddress checks that a new address does not end a working link or its streams. It
 // counts as soon as the old address leads nowhere.
-func TestMemberChangesAddress(t *testing.T) {
+func TestMemberChangesAddress(t *testing.T) { simtest.Run(t, testMemberChangesAddress) }
+
+func testMemberChangesAddress(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1, n2 := c.start("n1"), c.start("n2")
 	awaitUp(t, n1, "n2")
@@ -202,7 +212,9 @@ func TestMemberChangesAddress(t *testing.T) {
 }
 
 // TestAllAddressesChange: the nodes know only the old addresses of each other, and those of their configuration.
-func TestAllAddressesChange(t *testing.T) {
+func TestAllAddressesChange(t *testing.T) { simtest.Run(t, testAllAddressesChange) }
+
+func testAllAddressesChange(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	now := maps.Clone(c.members)
 	gone := loopback(t)
@@ -221,9 +233,10 @@ func TestAllAddressesChange(t *testing.T) {
 
 // TestLeavingEndsAHandshake checks that the goroutine of a node that leaves does not wait for its
 // answer.
-func TestLeavingEndsAHandshake(t *testing.T) {
+func TestLeavingEndsAHandshake(t *testing.T) { simtest.Run(t, testLeavingEndsAHandshake) }
+
+func testLeavingEndsAHandshake(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
-	c.timing.handshake = time.Hour
 	l := c.listeners["n2"] // accepts, but never answers
 	n1 := c.start("n1")
 	conn, err := l.Accept()
@@ -232,14 +245,16 @@ func TestLeavingEndsAHandshake(t *testing.T) {
 	_, err = conn.Read(make([]byte, 1)) // n1 waits for the answer to its ClientHello
 	must(t, err)
 	must(t, n1.SetMembers(c.without("n2")))
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(transit))
 	if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error("the connection is still open")
 	}
 }
 
 // TestLateNewsOfAFormerMember checks that what was under way when a node left has no effect.
-func TestLateNewsOfAFormerMember(t *testing.T) {
+func TestLateNewsOfAFormerMember(t *testing.T) { simtest.Run(t, testLateNewsOfAFormerMember) }
+
+func testLateNewsOfAFormerMember(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	cfg := c.config("n1")
 	cfg.OnDead = func(node string) { t.Errorf("%s was reported dead, but has left", node) }
@@ -247,6 +262,7 @@ func TestLateNewsOfAFormerMember(t *testing.T) {
 	n := newNetwork(cfg, c.timing, c.listeners["n1"])
 	p := n.peers["n2"]
 	n.heardFrom(p)
+	time.Sleep(cfg.SilentAfter)
 	must(t, n.SetMembers(c.without("n2")))
 	if n.linkedBy(p, &link{peer: p}) || n.linkedTo(&link{peer: p}, nil) {
 		t.Error("a node that has left was linked")
@@ -259,7 +275,9 @@ func TestLateNewsOfAFormerMember(t *testing.T) {
 	}
 }
 
-func TestSetMembersChecks(t *testing.T) {
+func TestSetMembersChecks(t *testing.T) { simtest.Run(t, testSetMembersChecks) }
+
+func testSetMembersChecks(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1 := c.start("n1")
 	for _, tt := range []struct {
@@ -290,7 +308,9 @@ func TestSetMembersChecks(t *testing.T) {
 
 // TestMembersChangeAllTheTime changes the members from several goroutines while everything else goes
 // on, and closes the Network in between. It is for the race detector.
-func TestMembersChangeAllTheTime(t *testing.T) {
+func TestMembersChangeAllTheTime(t *testing.T) { simtest.Run(t, testMembersChangeAllTheTime) }
+
+func testMembersChangeAllTheTime(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	quick := func(cfg *Config) {
 		cfg.SilentAfter, cfg.BeatEvery = 20*time.Millisecond, time.Millisecond
@@ -309,7 +329,7 @@ func TestMembersChangeAllTheTime(t *testing.T) {
 				select {
 				case <-stop:
 					return
-				default:
+				case <-time.After(roundTrip / 10):
 					what()
 				}
 			}

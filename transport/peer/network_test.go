@@ -10,13 +10,13 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/credentials"
 
 	"github.com/hashicorp/raft"
@@ -25,6 +25,10 @@ import (
 )
 
 func TestStreamsReachTheirNodeAndGroup(t *testing.T) {
+	simtest.Run(t, testStreamsReachTheirNodeAndGroup)
+}
+
+func testStreamsReachTheirNodeAndGroup(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	names := []string{"n1", "n2", "n3"}
 	nets := make(map[string]*Network)
@@ -74,7 +78,9 @@ func TestStreamsReachTheirNodeAndGroup(t *testing.T) {
 }
 
 // TestRaftTransport checks that a raft.NetworkTransport works on these layers.
-func TestRaftTransport(t *testing.T) {
+func TestRaftTransport(t *testing.T) { simtest.Run(t, testRaftTransport) }
+
+func testRaftTransport(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	a, b := c.start("n1"), c.start("n2")
 	ta := raft.NewNetworkTransport(a.Streams(7), 2, patience, io.Discard)
@@ -99,7 +105,9 @@ func TestRaftTransport(t *testing.T) {
 	}
 }
 
-func TestForeignCAIsRefused(t *testing.T) {
+func TestForeignCAIsRefused(t *testing.T) { simtest.Run(t, testForeignCAIsRefused) }
+
+func testForeignCAIsRefused(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
 	j1, j3 := newJournal(), newJournal()
 	n1 := c.start("n1", logTo(j1))
@@ -124,6 +132,10 @@ func TestForeignCAIsRefused(t *testing.T) {
 // TestForeignClientCertificateIsToldWhy checks that a node whose certificate is refused gets a TLS
 // alert with the reason.
 func TestForeignClientCertificateIsToldWhy(t *testing.T) {
+	simtest.Run(t, testForeignClientCertificateIsToldWhy)
+}
+
+func testForeignClientCertificateIsToldWhy(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	c.start("n1")
 	foreign := newAuthority(t).certFor(t, "n2")
@@ -135,6 +147,10 @@ func TestForeignClientCertificateIsToldWhy(t *testing.T) {
 }
 
 func TestServerCertificateOfAnotherNode(t *testing.T) {
+	simtest.Run(t, testServerCertificateOfAnotherNode)
+}
+
+func testServerCertificateOfAnotherNode(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	j := newJournal()
 	n1 := c.start("n1", logTo(j))
@@ -149,8 +165,6 @@ func TestServerCertificateOfAnotherNode(t *testing.T) {
 }
 
 func TestHellosThatAreRefused(t *testing.T) {
-	c := newCluster(t, "n1", "n2")
-	c.start("n1")
 	fine := hello{kind: kindLink, instance: instance{1}, from: "n2", to: "n1", cluster: "n1,n2,n3/16"}
 	for _, tt := range []struct {
 		name   string
@@ -165,7 +179,9 @@ func TestHellosThatAreRefused(t *testing.T) {
 		{"other cluster", []string{"n2"}, func(h *hello) { h.cluster = "n1,n2/8" }, statusCluster, `your cluster is "n1,n2/8", this node's is "n1,n2,n3/16"`},
 		{"stream without a link", []string{"n2"}, func(h *hello) { h.kind = kindStream }, statusNoLink, "has no link"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
+			c := newCluster(t, "n1", "n2")
+			c.start("n1")
 			h := fine
 			tt.change(&h)
 			conn := c.call("n1", c.ca.certFor(t, tt.names...))
@@ -183,7 +199,9 @@ func TestHellosThatAreRefused(t *testing.T) {
 	}
 }
 
-func TestAnotherVersionIsToldSo(t *testing.T) {
+func TestAnotherVersionIsToldSo(t *testing.T) { simtest.Run(t, testAnotherVersionIsToldSo) }
+
+func testAnotherVersionIsToldSo(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	c.start("n1")
 	for _, theirs := range []byte{version - 1, version + 1} {
@@ -200,7 +218,9 @@ func TestAnotherVersionIsToldSo(t *testing.T) {
 	}
 }
 
-func TestOtherFingerprint(t *testing.T) {
+func TestOtherFingerprint(t *testing.T) { simtest.Run(t, testOtherFingerprint) }
+
+func testOtherFingerprint(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	j1, j2 := newJournal(), newJournal()
 	n1 := c.start("n1", logTo(j1))
@@ -215,7 +235,9 @@ func TestOtherFingerprint(t *testing.T) {
 	awaitUp(t, n2, "n1")
 }
 
-func TestGarbageOnThePort(t *testing.T) {
+func TestGarbageOnThePort(t *testing.T) { simtest.Run(t, testGarbageOnThePort) }
+
+func testGarbageOnThePort(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1 := c.start("n1")
 	cert := c.ca.certFor(t, "n2")
@@ -227,11 +249,9 @@ func TestGarbageOnThePort(t *testing.T) {
 		}
 	}
 	for _, garbage := range []string{"GET / HTTP/1.1\r\n\r\n", strings.Repeat("\x00", 70_000), "\x16\x03\x01\xff\xff"} {
-		raw, err := net.Dial("tcp", c.members["n1"])
-		must(t, err)
-		defer raw.Close()
+		raw := c.dial("n1")
 		_, _ = io.WriteString(raw, garbage)
-		raw.(*net.TCPConn).CloseWrite()
+		raw.(interface{ CloseWrite() error }).CloseWrite()
 		end(raw)
 	}
 	for _, garbage := range []string{"garbage", fmt.Sprintf("RLPH%c\xff\xff", version), fmt.Sprintf("RLPH%c\x02\x00\x07\x07", version)} {
@@ -261,20 +281,17 @@ func TestGarbageOnThePort(t *testing.T) {
 	accept(t, l)
 }
 
-func TestTooManyHalfOpen(t *testing.T) {
+func TestTooManyHalfOpen(t *testing.T) { simtest.Run(t, testTooManyHalfOpen) }
+
+func testTooManyHalfOpen(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1 := c.start("n1")
 	idle := make([]net.Conn, maxHalfOpen/2) // the limit for one address
 	for i := range idle {
-		conn, err := net.Dial("tcp", c.members["n1"])
-		must(t, err)
-		defer conn.Close()
-		idle[i] = conn
+		idle[i] = c.dial("n1")
 	}
-	more, err := net.Dial("tcp", c.members["n1"])
-	must(t, err)
-	defer more.Close()
-	more.SetDeadline(time.Now().Add(patience))
+	more := c.dial("n1")
+	more.SetDeadline(time.Now().Add(transit))
 	if _, err := more.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("one connection too many: %v, want it to be closed", err)
 	}
@@ -326,6 +343,10 @@ func (a addressed) RemoteAddr() net.Addr {
 }
 
 func TestSecondProcessOfANodeIsRefused(t *testing.T) {
+	simtest.Run(t, testSecondProcessOfANodeIsRefused)
+}
+
+func testSecondProcessOfANodeIsRefused(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	j2 := newJournal()
 	n1, n2 := c.start("n1"), c.start("n2", logTo(j2))
@@ -375,10 +396,10 @@ func TestSecondProcessOfANodeIsRefused(t *testing.T) {
 	}
 }
 
-func TestDeadProcessIsReplaced(t *testing.T) {
+func TestDeadProcessIsReplaced(t *testing.T) { simtest.Run(t, testDeadProcessIsReplaced) }
+
+func testDeadProcessIsReplaced(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
-	c.timing.silence = patience
-	c.timing.probe = 50 * time.Millisecond
 	n2 := c.start("n2")
 	l := n2.Streams(0)
 	cert := c.ca.certFor(t, "n1")
@@ -395,8 +416,10 @@ func TestDeadProcessIsReplaced(t *testing.T) {
 	}
 	accept(t, l)
 
+	began := time.Now()
 	n1 := c.start("n1")
 	awaitUp(t, n1, "n2")
+	checkElapsed(t, "replacing the hung process", began, c.timing.probe)
 	if f, err := readFrame(hung); err != nil || f.typ != framePing {
 		t.Errorf("the hung process got %+v, %v, want a ping that checks whether it is alive", f, err)
 	}
@@ -412,9 +435,10 @@ func TestDeadProcessIsReplaced(t *testing.T) {
 
 // TestSameProcessComesAgain checks that a process may link again at once, because it may notice the
 // end of its link before the other node does.
-func TestSameProcessComesAgain(t *testing.T) {
+func TestSameProcessComesAgain(t *testing.T) { simtest.Run(t, testSameProcessComesAgain) }
+
+func testSameProcessComesAgain(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
-	c.timing.probe = patience
 	c.start("n2")
 	cert := c.ca.certFor(t, "n1")
 	say := hello{kind: kindLink, instance: instance{1}, from: "n1", to: "n2", cluster: "n1,n2,n3/16"}
@@ -422,21 +446,21 @@ func TestSameProcessComesAgain(t *testing.T) {
 	if a := first.hello(say); a.status != statusOK {
 		t.Fatalf("the first link was refused: %+v", a)
 	}
+	began := time.Now()
 	second := c.call("n2", cert).hello(say)
-	for second.status == statusBusy { // n2 has just answered the first
-		second = c.call("n2", cert).hello(say)
-	}
 	if second.status != statusOK {
 		t.Fatalf("the second link was refused: %+v", second)
 	}
 	if _, err := first.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("the first link was not closed: %v", err)
 	}
+	checkElapsed(t, "replacing the link", began, 0)
 }
 
-func TestLinkDownAndUpAgain(t *testing.T) {
+func TestLinkDownAndUpAgain(t *testing.T) { simtest.Run(t, testLinkDownAndUpAgain) }
+
+func testLinkDownAndUpAgain(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
-	c.timing.silence = time.Hour // so that silence cannot reveal a closed link
 	n1, n2 := c.start("n1"), c.start("n2")
 	awaitUp(t, n1, "n2")
 	awaitUp(t, n2, "n1")
@@ -449,6 +473,7 @@ func TestLinkDownAndUpAgain(t *testing.T) {
 	must(t, err)
 	in := accept(t, l1)
 
+	began := time.Now()
 	n2.Close()
 	awaitState(t, n1, "link down", func() bool { return !n1.Up("n2") })
 	for name, conn := range map[string]net.Conn{"dialed": out, "accepted": in} {
@@ -457,6 +482,7 @@ func TestLinkDownAndUpAgain(t *testing.T) {
 			t.Errorf("the %s stream is still open after the end of its link: %v", name, err)
 		}
 	}
+	checkElapsed(t, "ending the link and its streams", began, 0)
 	if _, err := n1.Streams(0).Dial("n2", patience); !errors.Is(err, ErrLinkDown) {
 		t.Errorf("Dial while the link is down: %v, want ErrLinkDown", err)
 	}
@@ -514,22 +540,28 @@ func answering(t *testing.T, c *cluster, serve func(*tls.Conn)) {
 	})
 }
 
-func TestSilentLinkIsDown(t *testing.T) {
+func TestSilentLinkIsDown(t *testing.T) { simtest.Run(t, testSilentLinkIsDown) }
+
+func testSilentLinkIsDown(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
-	c.timing.silence = 100 * time.Millisecond
 	// Reads pings, but never answers.
 	answering(t, c, func(conn *tls.Conn) { io.Copy(io.Discard, conn) })
 	j := newJournal()
 	n1 := c.start("n1", logTo(j))
 	awaitUp(t, n1, "n2")
-	j.await(t, "link down", "node=n2", "silent for 100ms")
+	began := time.Now()
+	j.await(t, "link down", "node=n2", "silent for 1.5s")
+	if took := time.Since(began); took != c.timing.silence {
+		t.Errorf("the link went down after %v, want %v", took, c.timing.silence)
+	}
 	n1.Close()
 }
 
 // TestStreamToARestartedProcess checks that a stream reaches only the process that has the link.
-func TestStreamToARestartedProcess(t *testing.T) {
+func TestStreamToARestartedProcess(t *testing.T) { simtest.Run(t, testStreamToARestartedProcess) }
+
+func testStreamToARestartedProcess(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
-	c.timing.silence = patience
 	answering(t, c, func(conn *tls.Conn) { io.Copy(io.Discard, conn) })
 	n1 := c.start("n1")
 	defer n1.Close()
@@ -539,7 +571,9 @@ func TestStreamToARestartedProcess(t *testing.T) {
 	}
 }
 
-func TestDialsWaitForTheirTurn(t *testing.T) {
+func TestDialsWaitForTheirTurn(t *testing.T) { simtest.Run(t, testDialsWaitForTheirTurn) }
+
+func testDialsWaitForTheirTurn(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1, n2 := c.start("n1"), c.start("n2")
 	awaitUp(t, n1, "n2")
@@ -549,8 +583,10 @@ func TestDialsWaitForTheirTurn(t *testing.T) {
 	for range maxDialing {
 		p.dialing <- struct{}{}
 	}
-	if _, err := out.Dial("n2", time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("Dial without a turn: %v, want os.ErrDeadlineExceeded", err)
+	// Dial ignores Raft's timeout, and waits as long as a handshake may take.
+	began := time.Now()
+	if _, err := out.Dial("n2", time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) != c.timing.handshake {
+		t.Errorf("Dial without a turn: %v after %v, want os.ErrDeadlineExceeded after %v", err, time.Since(began), c.timing.handshake)
 	}
 	p.giveTurn()
 	_, err := out.Dial("n2", patience)
@@ -567,7 +603,9 @@ func TestDialsWaitForTheirTurn(t *testing.T) {
 	}
 }
 
-func TestClockOffset(t *testing.T) {
+func TestClockOffset(t *testing.T) { simtest.Run(t, testClockOffset) }
+
+func testClockOffset(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	measured := make(chan struct{}, 1)
 	answering(t, c, func(conn *tls.Conn) {
@@ -601,12 +639,14 @@ func TestClockOffset(t *testing.T) {
 	}
 	s := n1.Status()[0]
 	hour := milliseconds(time.Hour)
-	if s.RTTMs <= 0 || s.OffsetMs < hour-s.RTTMs || s.OffsetMs > hour+s.RTTMs {
-		t.Errorf("offset %v ms, round trip %v ms, want %v within the round trip", s.OffsetMs, s.RTTMs, hour)
+	if s.RTTMs <= 0 || s.RTTMs > milliseconds(roundTrip) || s.OffsetMs < hour-s.RTTMs/2 || s.OffsetMs > hour+s.RTTMs/2 {
+		t.Errorf("offset %v ms, round trip %v ms, want %v within half of the round trip", s.OffsetMs, s.RTTMs, hour)
 	}
 }
 
-func TestGroupsOpenAndCloseAlone(t *testing.T) {
+func TestGroupsOpenAndCloseAlone(t *testing.T) { simtest.Run(t, testGroupsOpenAndCloseAlone) }
+
+func testGroupsOpenAndCloseAlone(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1, n2 := c.start("n1"), c.start("n2")
 	awaitUp(t, n1, "n2")
@@ -662,7 +702,9 @@ func TestGroupsOpenAndCloseAlone(t *testing.T) {
 	accept(t, one)
 }
 
-func TestAcceptQueueIsBounded(t *testing.T) {
+func TestAcceptQueueIsBounded(t *testing.T) { simtest.Run(t, testAcceptQueueIsBounded) }
+
+func testAcceptQueueIsBounded(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1, n2 := c.start("n1"), c.start("n2")
 	awaitUp(t, n1, "n2")
@@ -682,7 +724,9 @@ func TestAcceptQueueIsBounded(t *testing.T) {
 	must(t, err)
 }
 
-func TestDialUnknownNode(t *testing.T) {
+func TestDialUnknownNode(t *testing.T) { simtest.Run(t, testDialUnknownNode) }
+
+func testDialUnknownNode(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1 := c.start("n1")
 	for _, node := range []raft.ServerAddress{"n9", "n1", ""} {
@@ -705,16 +749,15 @@ func TestDialUnknownNode(t *testing.T) {
 
 // TestCloseLeavesNothing checks that Close ends all goroutines and all waiting calls, whatever is
 // under way, without waiting for their timeouts.
-func TestCloseLeavesNothing(t *testing.T) {
+func TestCloseLeavesNothing(t *testing.T) { simtest.Run(t, testCloseLeavesNothing) }
+
+func testCloseLeavesNothing(t *testing.T) {
 	c := newCluster(t, "n1", "n2", "n3")
-	c.timing.connect, c.timing.handshake, c.timing.silence, c.timing.identify = time.Hour, time.Hour, time.Hour, time.Hour
 	// N3 does not start: its listener accepts TCP connections, but nothing answers.
 	n1, n2 := c.start("n1"), c.start("n2")
 	awaitUp(t, n1, "n2")
 	awaitUp(t, n2, "n1")
-	idle, err := net.Dial("tcp", c.members["n1"])
-	must(t, err)
-	defer idle.Close()
+	c.dial("n1") // never begins its handshake
 	l := n2.Streams(0)
 	out, err := n1.Streams(0).Dial("n2", patience)
 	must(t, err)
@@ -731,11 +774,10 @@ func TestCloseLeavesNothing(t *testing.T) {
 	var ended atomic.Bool
 	n1.wg.Go(func() {
 		<-n1.ctx.Done()
-		for range 1000 {
-			runtime.Gosched()
-		}
+		time.Sleep(time.Nanosecond)
 		ended.Store(true)
 	})
+	began := time.Now()
 	must(t, n1.Close())
 	if !ended.Load() {
 		t.Error("Close did not wait for a goroutine of the Network")
@@ -751,6 +793,7 @@ func TestCloseLeavesNothing(t *testing.T) {
 			t.Fatal("a waiting call did not return")
 		}
 	}
+	checkElapsed(t, "closing", began, 0)
 	if _, err := in.Read(make([]byte, 1)); err == nil {
 		t.Error("an accepted stream is still open")
 	}
@@ -772,6 +815,7 @@ func TestCloseLeavesNothing(t *testing.T) {
 	}
 }
 
+// TestPortInUse checks the error that the kernel returns.
 func TestPortInUse(t *testing.T) {
 	taken := loopback(t)
 	_, err := Listen(Config{Node: "n1", Addr: taken.Addr().String(), Members: map[string]string{"n1": taken.Addr().String()}})
@@ -785,8 +829,10 @@ func TestPortInUse(t *testing.T) {
 	}
 }
 
-func TestNodeAlone(t *testing.T) {
-	n, err := Listen(Config{Node: "n1", Addr: "127.0.0.1:0", Members: map[string]string{"n1": "127.0.0.1:7410"}, Logger: slog.New(newJournal())})
+func TestNodeAlone(t *testing.T) { simtest.Run(t, testNodeAlone) }
+
+func testNodeAlone(t *testing.T) {
+	n, err := Listen(Config{Node: "n1", Addr: "127.0.0.1:0", Members: map[string]string{"n1": "127.0.0.1:7410"}, Sockets: simtest.Sockets(t), Logger: slog.New(newJournal())})
 	must(t, err)
 	defer n.Close()
 	if !n.Up("n1") || len(n.Status()) != 0 {
@@ -794,7 +840,9 @@ func TestNodeAlone(t *testing.T) {
 	}
 }
 
-func TestConfigIsChecked(t *testing.T) {
+func TestConfigIsChecked(t *testing.T) { simtest.Run(t, testConfigIsChecked) }
+
+func testConfigIsChecked(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	for _, tt := range []struct {
 		name   string
@@ -812,14 +860,12 @@ func TestConfigIsChecked(t *testing.T) {
 		{"foreign CA", func(c *Config) { c.Credentials = credentials.New(c.Credentials.Cert(), newAuthority(t).pool) }, "will refuse this node's certificate"},
 		{"certificate of another", func(cfg *Config) { cfg.Credentials = credentials.New(c.ca.certFor(t, "n2"), c.ca.pool) }, `must name node "n1"`},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			cfg := c.config("n1")
-			cfg.Members = map[string]string{"n1": cfg.Members["n1"], "n2": cfg.Members["n2"]}
-			tt.change(&cfg)
-			if err := cfg.check(); err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("error %v, want %q", err, tt.want)
-			}
-		})
+		cfg := c.config("n1")
+		cfg.Members = map[string]string{"n1": cfg.Members["n1"], "n2": cfg.Members["n2"]}
+		tt.change(&cfg)
+		if err := cfg.check(); err == nil || !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%s: error %v, want %q", tt.name, err, tt.want)
+		}
 	}
 	cfg := c.config("n1")
 	cfg.Info, cfg.Cluster = make([]byte, maxInfo), strings.Repeat("c", maxString)
@@ -827,7 +873,9 @@ func TestConfigIsChecked(t *testing.T) {
 }
 
 // TestLargestInfo checks that the largest Info arrives complete.
-func TestLargestInfo(t *testing.T) {
+func TestLargestInfo(t *testing.T) { simtest.Run(t, testLargestInfo) }
+
+func testLargestInfo(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	info := bytes.Repeat([]byte("i"), maxInfo)
 	n1 := c.start("n1")
@@ -896,10 +944,10 @@ func value(t *testing.T, m prometheus.Metric) float64 {
 	return d.Gauge.GetValue()
 }
 
-func TestEachTroubleIsLoggedOnce(t *testing.T) {
+func TestEachTroubleIsLoggedOnce(t *testing.T) { simtest.Run(t, testEachTroubleIsLoggedOnce) }
+
+func testEachTroubleIsLoggedOnce(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
-	c.timing.refused, c.timing.retryMax = time.Millisecond, time.Millisecond
-	c.timing.retryMin = 0
 	tries := make(chan struct{})
 	l := c.listeners["n2"]
 	cfg := serverTLS(Config{Credentials: credentials.New(c.ca.certFor(t, "n2"), c.ca.pool)})
@@ -920,10 +968,14 @@ func TestEachTroubleIsLoggedOnce(t *testing.T) {
 	}()
 	j := newJournal()
 	n1 := c.start("n1", logTo(j))
+	began := time.Now()
 	select {
 	case <-tries:
 	case <-time.After(patience):
 		t.Fatal("the link was not retried")
+	}
+	if took := time.Since(began); took < 4*c.timing.refused/2 || took > 4*c.timing.refused+5*transit {
+		t.Errorf("5 attempts took %v, want 4 pauses of %v to %v", took, c.timing.refused/2, c.timing.refused)
 	}
 	n1.Close()
 	if lines := j.with("cannot link to node", "n2 refused: no"); len(lines) != 1 {

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // countingConn records the writes that reach it.
@@ -57,7 +59,9 @@ func TestRecordsHeld(t *testing.T) {
 }
 
 // TestStreamWritesAtOnce checks that many TLS records need only one write and arrive unchanged.
-func TestStreamWritesAtOnce(t *testing.T) {
+func TestStreamWritesAtOnce(t *testing.T) { simtest.Run(t, testStreamWritesAtOnce) }
+
+func testStreamWritesAtOnce(t *testing.T) {
 	c := newCluster(t, "n1", "n2")
 	n1, n2 := c.start("n1"), c.start("n2")
 	l1, l2 := n1.Streams(1), n2.Streams(1)
