@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition"
 	"github.com/roomlog/roomlog/transport/rights"
 	"github.com/roomlog/roomlog/transport/wire"
@@ -76,7 +77,9 @@ func check(t *testing.T, name string, w *httptest.ResponseRecorder, status int, 
 	}
 }
 
-func TestRights(t *testing.T) {
+func TestRights(t *testing.T) { simtest.Run(t, testRights) }
+
+func testRights(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	r.publish(t, "match/42", "one")
 	a := newTestAPI(t, r)
@@ -107,30 +110,29 @@ func TestRights(t *testing.T) {
 			{"right", token(t, rights.Rooms{"match/*": op.right}, rights.Limits{}), op.ok},
 			{"operator", operator, op.ok},
 		} {
-			t.Run(op.name+"/"+tt.name, func(t *testing.T) {
-				answers := map[string]string{}
-				for _, room := range []string{"match/42", "match/never"} {
-					var header []string
-					if tt.token != "" {
-						header = []string{"Authorization: Bearer " + tt.token}
+			name := op.name + "/" + tt.name
+			answers := map[string]string{}
+			for _, room := range []string{"match/42", "match/never"} {
+				var header []string
+				if tt.token != "" {
+					header = []string{"Authorization: Bearer " + tt.token}
+				}
+				w := ask(t, a, op.method, "/v1/rooms/"+url.PathEscape(room)+op.path, "hello", header...)
+				answers[room] = w.Body.String()
+				switch check(t, name+" in "+room, w, tt.status, ""); tt.status {
+				case 401:
+					if w.Header().Get("WWW-Authenticate") != "Bearer" {
+						t.Errorf("%s: the answer does not ask for a token", name)
 					}
-					w := ask(t, a, op.method, "/v1/rooms/"+url.PathEscape(room)+op.path, "hello", header...)
-					answers[room] = w.Body.String()
-					switch check(t, room, w, tt.status, ""); tt.status {
-					case 401:
-						if w.Header().Get("WWW-Authenticate") != "Bearer" {
-							t.Error("the answer does not ask for a token")
-						}
-					case 403:
-						if want := fmt.Sprintf("{\"error\":%q}\n", fmt.Sprintf("%s %q", op.denied, room)); answers[room] != want {
-							t.Errorf("%s, want %s", answers[room], want)
-						}
+				case 403:
+					if want := fmt.Sprintf("{\"error\":%q}\n", fmt.Sprintf("%s %q", op.denied, room)); answers[room] != want {
+						t.Errorf("%s: %s, want %s", name, answers[room], want)
 					}
 				}
-				if tt.status > 400 && strings.ReplaceAll(answers["match/42"], "42", "never") != answers["match/never"] {
-					t.Errorf("the answer shows whether a room exists: %q", answers)
-				}
-			})
+			}
+			if tt.status > 400 && strings.ReplaceAll(answers["match/42"], "42", "never") != answers["match/never"] {
+				t.Errorf("%s: the answer shows whether a room exists: %q", name, answers)
+			}
 		}
 	}
 	if _, last := r.Head("match/never"); last != 2 {
@@ -138,7 +140,9 @@ func TestRights(t *testing.T) {
 	}
 }
 
-func TestPublish(t *testing.T) {
+func TestPublish(t *testing.T) { simtest.Run(t, testPublish) }
+
+func testPublish(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	a := newTestAPI(t, r)
 	ada := "Authorization: Bearer " + token(t, rights.Rooms{"**": rights.Publish}, rights.Limits{})
@@ -195,7 +199,9 @@ func TestPublish(t *testing.T) {
 
 // TestCutOff: a request that ends before its answer is known must not get 200, which would mean that
 // the message is stored.
-func TestCutOff(t *testing.T) {
+func TestCutOff(t *testing.T) { simtest.Run(t, testCutOff) }
+
+func testCutOff(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	r.fail = context.Canceled
 	a := newTestAPI(t, r)
@@ -215,7 +221,9 @@ func TestCutOff(t *testing.T) {
 	}
 }
 
-func TestPublishTooFast(t *testing.T) {
+func TestPublishTooFast(t *testing.T) { simtest.Run(t, testPublishTooFast) }
+
+func testPublishTooFast(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	a := newTestAPI(t, r)
 	slow := "Authorization: Bearer " + token(t, rights.Rooms{"**": rights.Publish}, rights.Limits{Publish: 0.01})
@@ -229,7 +237,9 @@ func TestPublishTooFast(t *testing.T) {
 
 // TestLargeBodies checks that the messages that are being received are limited, and that the place
 // of each is free afterwards.
-func TestLargeBodies(t *testing.T) {
+func TestLargeBodies(t *testing.T) { simtest.Run(t, testLargeBodies) }
+
+func testLargeBodies(t *testing.T) {
 	a := newTestAPI(t, openReplica(t, partition.Config{}))
 	const path = "/v1/rooms/lobby/messages"
 	large := strings.Repeat("x", 2*smallSize)
@@ -253,12 +263,13 @@ func TestLargeBodies(t *testing.T) {
 }
 
 // TestRoomNames publishes and reads over a connection, as a client that escapes names does.
-func TestRoomNames(t *testing.T) {
+func TestRoomNames(t *testing.T) { simtest.Run(t, testRoomNames) }
+
+func testRoomNames(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	mux := http.NewServeMux()
 	mux.Handle("/v1/", newTestAPI(t, r))
-	server := httptest.NewServer(mux)
-	defer server.Close()
+	server := simtest.HTTPServer(t, mux)
 	for _, room := range []string{"lobby", "match/42", "a//b", "/", "what?", "100%", "%2F", "a b+c", "Grüße 🎉", "a#b;c&d=e", "a/../b", `"\`} {
 		send := func(method, body string) string {
 			t.Helper()
@@ -267,7 +278,7 @@ func TestRoomNames(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.Header.Set("Authorization", "Bearer "+operator)
-			answer, err := server.Client().Do(r)
+			answer, err := simtest.HTTPClient(t).Do(r)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -288,7 +299,9 @@ func TestRoomNames(t *testing.T) {
 	}
 }
 
-func TestOrigins(t *testing.T) {
+func TestOrigins(t *testing.T) { simtest.Run(t, testOrigins) }
+
+func testOrigins(t *testing.T) {
 	a := newTestAPI(t, openReplica(t, partition.Config{}))
 	const path = "/v1/rooms/lobby/messages"
 	for _, tt := range []struct {
@@ -319,7 +332,9 @@ func TestOrigins(t *testing.T) {
 	check(t, "preflight from elsewhere", ask(t, a, "OPTIONS", path, "", "Origin: https://evil.org"), 403, "evil.org")
 }
 
-func TestCookie(t *testing.T) {
+func TestCookie(t *testing.T) { simtest.Run(t, testCookie) }
+
+func testCookie(t *testing.T) {
 	a := newTestAPI(t, openReplica(t, partition.Config{}))
 	const cookie, same = "Cookie: roomlog_token=" + operator, "Sec-Fetch-Site: same-origin"
 	for _, tt := range []struct {
@@ -390,9 +405,12 @@ func parse(t *testing.T, w *httptest.ResponseRecorder) (a answer) {
 	return a
 }
 
-func TestMessages(t *testing.T) {
+func TestMessages(t *testing.T) { simtest.Run(t, testMessages) }
+
+func testMessages(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	a := newTestAPI(t, r)
+	began := time.Now()
 	r.publish(t, "lobby", `{ "goal": 1 }`, "hi\r\nyou\u2028\x1b", "\xff")
 	const path = "/v1/rooms/lobby/messages"
 
@@ -400,7 +418,7 @@ func TestMessages(t *testing.T) {
 	var got []string
 	for _, m := range all.Messages {
 		got = append(got, fmt.Sprintf("%d %s %s %s", m.Seq, m.Publisher, m.Data, m.Encoding))
-		if time.Since(m.Time).Abs() > time.Hour {
+		if m.Time.Before(began) || m.Time.After(time.Now()) {
 			t.Errorf("message %d was published at %v", m.Seq, m.Time)
 		}
 	}
@@ -437,7 +455,9 @@ func TestMessages(t *testing.T) {
 }
 
 // TestHistoryInPieces checks that an answer ends at its limits, although it is read in pieces.
-func TestHistoryInPieces(t *testing.T) {
+func TestHistoryInPieces(t *testing.T) { simtest.Run(t, testHistoryInPieces) }
+
+func testHistoryInPieces(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	a := newTestAPI(t, r)
 	for range 12 {
@@ -463,7 +483,9 @@ func TestHistoryInPieces(t *testing.T) {
 }
 
 // TestRedacted: clients of every kind get the seq of a redacted message, and nothing else of it.
-func TestRedacted(t *testing.T) {
+func TestRedacted(t *testing.T) { simtest.Run(t, testRedacted) }
+
+func testRedacted(t *testing.T) {
 	r := openReplica(t, partition.Config{Level: func() partition.Level { return partition.TopLevel }})
 	r.publish(t, "lobby", "a", "secret", "secret", "d")
 	if err := r.Redact(t.Context(), "lobby", 2, 3); err != nil {
@@ -496,7 +518,9 @@ func TestRedacted(t *testing.T) {
 	}
 }
 
-func TestTrimmed(t *testing.T) {
+func TestTrimmed(t *testing.T) { simtest.Run(t, testTrimmed) }
+
+func testTrimmed(t *testing.T) {
 	r := openReplica(t, partition.Config{ChunkBytes: 1, Retention: partition.Retention{Messages: 1}})
 	r.trim(t, "lobby")
 	a := newTestAPI(t, r)

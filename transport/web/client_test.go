@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"os"
 	"strings"
@@ -17,16 +16,28 @@ import (
 	"github.com/centrifugal/protocol"
 	"github.com/gorilla/websocket"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition"
 	"github.com/roomlog/roomlog/transport/fanout"
 	"github.com/roomlog/roomlog/transport/presence"
 	"github.com/roomlog/roomlog/transport/rights"
 )
 
-// startServer serves one replica on a loopback port.
+// roundTrip is the longest round trip on the in-memory network.
+const roundTrip = 240 * time.Microsecond
+
+// checkElapsed checks that the time since began is want, plus a number of round trips.
+func checkElapsed(t *testing.T, what string, began time.Time, want time.Duration, trips int) {
+	t.Helper()
+	if took, most := time.Since(began), want+time.Duration(trips)*roundTrip; took < want || took > most {
+		t.Errorf("%s took %v, want %v to %v", what, took, want, most)
+	}
+}
+
+// startServer serves one replica on the test's network.
 func startServer(t *testing.T, r *replica, edit func(*Config)) *Server {
 	t.Helper()
-	socket, err := net.Listen("tcp", "127.0.0.1:0")
+	socket, err := simtest.Sockets(t).Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +107,7 @@ type sdk struct {
 
 func dial(t *testing.T, s *Server, kind protocol.Type) *sdk {
 	t.Helper()
-	dialer, scheme := websocket.Dialer{}, "ws://"
+	dialer, scheme := websocket.Dialer{NetDialContext: simtest.DialContext(t)}, "ws://"
 	if s.cfg.TLS != nil {
 		dialer.TLSClientConfig, scheme = &tls.Config{InsecureSkipVerify: true}, "wss://"
 	}
@@ -197,8 +208,6 @@ func (c *sdk) closed() int {
 }
 
 func TestCommandsNeedRights(t *testing.T) {
-	r := openReplica(t, partition.Config{})
-	s := startServer(t, r, nil)
 	commands := map[string]func(room string) *protocol.Command{
 		"subscribe": func(room string) *protocol.Command {
 			return &protocol.Command{Subscribe: &protocol.SubscribeRequest{Channel: room}}
@@ -231,7 +240,9 @@ func TestCommandsNeedRights(t *testing.T) {
 		{"presence", "presence", 108, `no right to see who is in "other"`},
 		{"presence_stats", "presence", 108, `no right to see who is in "other"`},
 	} {
-		t.Run(tt.command, func(t *testing.T) {
+		simtest.Subtest(t, tt.command, func(t *testing.T) {
+			r := openReplica(t, partition.Config{})
+			s := startServer(t, r, nil)
 			c := connect(t, s, tokenFor(t, "mine="+tt.right+",other=subscribe+publish+history+presence"))
 			if r := c.ask(commands[tt.command]("mine")); r.Error != nil {
 				t.Errorf("with the right: %v", r.Error)
@@ -251,7 +262,9 @@ func TestCommandsNeedRights(t *testing.T) {
 	}
 }
 
-func TestRoomTokens(t *testing.T) {
+func TestRoomTokens(t *testing.T) { simtest.Run(t, testRoomTokens) }
+
+func testRoomTokens(t *testing.T) {
 	s := startServer(t, openReplica(t, partition.Config{}), nil)
 	sign := func(user, room string) string {
 		t.Helper()
@@ -272,7 +285,7 @@ func TestRoomTokens(t *testing.T) {
 			t.Errorf("a token %s: %v", name, r)
 		}
 	}
-	if r := subscribe("match", sign("ada", "match")); r.Subscribe == nil || !r.Subscribe.Expires || r.Subscribe.Ttl < 3000 {
+	if r := subscribe("match", sign("ada", "match")); r.Subscribe == nil || !r.Subscribe.Expires || r.Subscribe.Ttl < 3599 || r.Subscribe.Ttl > 3600 {
 		t.Errorf("a good token: %v", r)
 	}
 	refresh := func(token string) *protocol.Reply {
@@ -287,7 +300,9 @@ func TestRoomTokens(t *testing.T) {
 }
 
 // TestRefresh gives a client a token with fewer rights.
-func TestRefresh(t *testing.T) {
+func TestRefresh(t *testing.T) { simtest.Run(t, testRefresh) }
+
+func testRefresh(t *testing.T) {
 	s := startServer(t, openReplica(t, partition.Config{}), nil)
 	c := connect(t, s, tokenFor(t, "a=subscribe,b=subscribe"))
 	for _, room := range []string{"a", "b"} {
@@ -311,7 +326,6 @@ func TestRefresh(t *testing.T) {
 }
 
 func TestBadInput(t *testing.T) {
-	s := startServer(t, openReplica(t, partition.Config{}), nil)
 	token := tokenFor(t, "x=publish")
 	large := `{"id":2,"publish":{"channel":"x","data":"` + strings.Repeat("x", maxCommand) + `"}}`
 	for _, tt := range []struct {
@@ -332,7 +346,8 @@ func TestBadInput(t *testing.T) {
 			c.ws.NetConn().Write([]byte{0xC1, 0x80, 0, 0, 0, 0}) // compressed, which was not agreed
 		}, 3501},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
+			s := startServer(t, openReplica(t, partition.Config{}), nil)
 			c := connect(t, s, token)
 			tt.send(c)
 			if code := c.closed(); code != tt.code {
@@ -348,11 +363,14 @@ func TestBadInput(t *testing.T) {
 		"a wrong token":         {`{"id":1,"connect":{"token":"x"}}`, 3500},
 		"no token":              {`{"id":1,"connect":{}}`, 3500},
 	} {
-		c := dial(t, s, protocol.TypeJSON)
-		c.write(tt.text)
-		if code := c.closed(); code != tt.code {
-			t.Errorf("%s: code %d, want %d", name, code, tt.code)
-		}
+		simtest.Subtest(t, name, func(t *testing.T) {
+			s := startServer(t, openReplica(t, partition.Config{}), nil)
+			c := dial(t, s, protocol.TypeJSON)
+			c.write(tt.text)
+			if code := c.closed(); code != tt.code {
+				t.Errorf("code %d, want %d", code, tt.code)
+			}
+		})
 	}
 }
 
@@ -364,7 +382,9 @@ func TestLateConnect(t *testing.T) {
 	}
 }
 
-func TestLimits(t *testing.T) {
+func TestLimits(t *testing.T) { simtest.Run(t, testLimits) }
+
+func testLimits(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	s := startServer(t, r, func(cfg *Config) {
 		cfg.Connections = 2
@@ -385,13 +405,16 @@ func TestLimits(t *testing.T) {
 		t.Errorf("the second message: %v", r)
 	}
 	dial(t, s, protocol.TypeJSON)
-	if _, response, err := websocket.DefaultDialer.Dial("ws://"+s.Addr().String()+"/connection/websocket", nil); err == nil || response.StatusCode != http.StatusServiceUnavailable {
+	dialer := websocket.Dialer{NetDialContext: simtest.DialContext(t)}
+	if _, response, err := dialer.Dial("ws://"+s.Addr().String()+"/connection/websocket", nil); err == nil || response.StatusCode != http.StatusServiceUnavailable {
 		t.Errorf("a client too many: %v, %v", response, err)
 	}
 }
 
 // TestPublishFails checks what a client learns.
-func TestPublishFails(t *testing.T) {
+func TestPublishFails(t *testing.T) { simtest.Run(t, testPublishFails) }
+
+func testPublishFails(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	c := connect(t, startServer(t, r, nil), tokenFor(t, "x=publish"))
 	for _, tt := range []struct {
@@ -411,7 +434,9 @@ func TestPublishFails(t *testing.T) {
 	}
 }
 
-func TestPresence(t *testing.T) {
+func TestPresence(t *testing.T) { simtest.Run(t, testPresence) }
+
+func testPresence(t *testing.T) {
 	s := startServer(t, openReplica(t, partition.Config{}), nil)
 	token := tokenFor(t, "x=subscribe+presence")
 	a, b := connect(t, s, token), connect(t, s, token)
@@ -435,16 +460,22 @@ func TestPresence(t *testing.T) {
 		t.Errorf("present: %v", r)
 	}
 	b.ask(&protocol.Command{Unsubscribe: &protocol.UnsubscribeRequest{Channel: "x"}})
-	for clients := uint32(2); clients != 1; clients, _ = stats() { // an answer counts for a second
-		time.Sleep(10 * time.Millisecond)
+	if clients, _ := stats(); clients != 2 {
+		t.Errorf("%d clients, want the 2 of the cached answer", clients)
+	}
+	time.Sleep(time.Second) // an answer is cached for a second
+	if clients, _ := stats(); clients != 1 {
+		t.Errorf("%d clients after one has left, want 1", clients)
 	}
 }
 
-func TestAway(t *testing.T) {
+func TestAway(t *testing.T) { simtest.Run(t, testAway) }
+
+func testAway(t *testing.T) {
 	s := startServer(t, openReplica(t, partition.Config{}), nil)
 	c := connect(t, s, tokenFor(t, "x=publish"))
 	health := func() int {
-		response, err := http.Get("http://" + s.Addr().String() + "/healthz")
+		response, err := simtest.HTTPClient(t).Get("http://" + s.Addr().String() + "/healthz")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -462,16 +493,20 @@ func TestAway(t *testing.T) {
 	if status := health(); status != http.StatusOK {
 		t.Errorf("healthz afterwards: %d", status)
 	}
+	began := time.Now()
 	s.Leave()
 	c.write(`{"id":9,"publish":{"channel":"x","data":1}}`) // may come after the goodbye, and then changes nothing
 	if code := c.closed(); code != 3001 {
 		t.Errorf("code %d, want 3001", code)
 	}
+	checkElapsed(t, "sending the client away", began, 0, 1)
 }
 
 // TestPingsThatNobodyReads: a client sends pings and does not read the answers. The server must stop
 // reading instead of keeping them.
-func TestPingsThatNobodyReads(t *testing.T) {
+func TestPingsThatNobodyReads(t *testing.T) { simtest.Run(t, testPingsThatNobodyReads) }
+
+func testPingsThatNobodyReads(t *testing.T) {
 	s := startServer(t, openReplica(t, partition.Config{}), nil)
 	c := dial(t, s, protocol.TypeJSON)
 	data := make([]byte, 125)
@@ -487,7 +522,9 @@ func TestPingsThatNobodyReads(t *testing.T) {
 }
 
 // TestPingOnAFullLine: some SDKs hang up without pings, although messages come all the time.
-func TestPingOnAFullLine(t *testing.T) {
+func TestPingOnAFullLine(t *testing.T) { simtest.Run(t, testPingOnAFullLine) }
+
+func testPingOnAFullLine(t *testing.T) {
 	s := startServer(t, openReplica(t, partition.Config{}), nil)
 	c := &client{server: s, codec: jsonCodec{}, ping: time.NewTimer(time.Hour), out: &outbox{busy: true, rest: []byte("messages"), socket: &socket{}, held: &s.held}}
 	c.beat()
@@ -497,30 +534,35 @@ func TestPingOnAFullLine(t *testing.T) {
 }
 
 // TestBodyThatNeverComes: a request that is refused does not keep its connection for ever.
-func TestBodyThatNeverComes(t *testing.T) {
-	t.Parallel()
+func TestBodyThatNeverComes(t *testing.T) { simtest.Run(t, testBodyThatNeverComes) }
+
+func testBodyThatNeverComes(t *testing.T) {
 	s := startServer(t, openReplica(t, partition.Config{}), nil)
-	conn, err := net.Dial("tcp", s.Addr().String())
+	conn, err := simtest.Sockets(t).Dial(t.Context(), s.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
 	fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n", socketPath)
+	began := time.Now()
 	conn.SetReadDeadline(time.Now().Add(time.Minute))
 	if _, err := io.Copy(io.Discard, conn); err != nil {
 		t.Errorf("the connection stays: %v", err)
 	}
+	checkElapsed(t, "closing the connection", began, headerTime, 1)
 }
 
 // TestAloneNode: a node that can serve no room says so to load balancers, and sends clients elsewhere. One that has
 // just come stays for a moment: if there is no better node, it would come back at once.
-func TestAloneNode(t *testing.T) {
-	t.Parallel()
+func TestAloneNode(t *testing.T) { simtest.Run(t, testAloneNode) }
+
+func testAloneNode(t *testing.T) {
 	s := startServer(t, openReplica(t, partition.Config{}), func(cfg *Config) { cfg.Replicas = partition.NewReplicas(1) })
-	response, err := http.Get("http://" + s.Addr().String() + "/healthz")
+	response, err := simtest.HTTPClient(t).Get("http://" + s.Addr().String() + "/healthz")
 	if err != nil || response.StatusCode != http.StatusServiceUnavailable {
-		t.Errorf("healthz: %v, %v", response, err)
+		t.Fatalf("healthz: %v, %v", response, err)
 	}
+	response.Body.Close()
 	c := connect(t, s, tokenFor(t, "x=subscribe"))
 	subscribe := &protocol.Command{Subscribe: &protocol.SubscribeRequest{Channel: "x"}}
 	if got := c.ask(subscribe).Error; got == nil || got.Code != errUnavailable || !got.Temporary {
@@ -535,7 +577,9 @@ func TestAloneNode(t *testing.T) {
 
 // TestSilentConnections: thousands of connections that never say a word take no handshake from a client
 // that does.
-func TestSilentConnections(t *testing.T) {
+func TestSilentConnections(t *testing.T) { simtest.Run(t, testSilentConnections) }
+
+func testSilentConnections(t *testing.T) {
 	places := make(chan struct{}, 1) // for one handshake at a time
 	s := startServer(t, openReplica(t, partition.Config{}), func(cfg *Config) {
 		cfg.Connections = 10_000
@@ -549,13 +593,15 @@ func TestSilentConnections(t *testing.T) {
 		}
 	})
 	for range 2000 {
-		silent, err := net.Dial("tcp", s.Addr().String())
+		silent, err := simtest.Sockets(t).Dial(t.Context(), s.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer silent.Close()
 	}
 	for range 3 {
+		began := time.Now()
 		connect(t, s, tokenFor(t, "x=subscribe"))
+		checkElapsed(t, "connecting", began, 0, 3)
 	}
 }

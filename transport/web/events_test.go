@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition"
 	"github.com/roomlog/roomlog/transport/rights"
 )
@@ -243,16 +244,17 @@ func TestWaitForMessage(t *testing.T) {
 }
 
 // TestEventsOverTheNetwork follows a room over a connection while messages arrive.
-func TestEventsOverTheNetwork(t *testing.T) {
+func TestEventsOverTheNetwork(t *testing.T) { simtest.Run(t, testEventsOverTheNetwork) }
+
+func testEventsOverTheNetwork(t *testing.T) {
 	r := openReplica(t, partition.Config{})
-	server := httptest.NewServer(newTestAPI(t, r))
-	defer server.Close()
+	server := simtest.HTTPServer(t, newTestAPI(t, r))
 	request, err := http.NewRequestWithContext(t.Context(), "GET", server.URL+events, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	request.Header.Set("Authorization", "Bearer "+operator)
-	answer, err := server.Client().Do(request)
+	answer, err := simtest.HTTPClient(t).Do(request)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition"
 )
 
@@ -52,7 +53,9 @@ func TestHistoryPlace(t *testing.T) {
 
 // TestHistorySizes reads a room with messages of all sizes in both directions, and compares the
 // result with what should fit.
-func TestHistorySizes(t *testing.T) {
+func TestHistorySizes(t *testing.T) { simtest.Run(t, testHistorySizes) }
+
+func testHistorySizes(t *testing.T) {
 	r := openReplica(t, partition.Config{TailBytes: 500}) // most is read from the log
 	var sizes []int                                       // by seq-1
 	for range 60 {
@@ -97,7 +100,9 @@ func TestHistorySizes(t *testing.T) {
 	}
 }
 
-func TestHistoryTrimmed(t *testing.T) {
+func TestHistoryTrimmed(t *testing.T) { simtest.Run(t, testHistoryTrimmed) }
+
+func testHistoryTrimmed(t *testing.T) {
 	r := openReplica(t, partition.Config{ChunkBytes: 1, Retention: partition.Retention{Messages: 1}})
 	r.trim(t, "lobby")
 	h, err := readHistory(t.Context(), ownReplica{r.Partition}, historyQuery{Last: r.Last, Room: "lobby", Since: new(partition.Seq(0)), Limit: -1, Bytes: historyBytes})
@@ -109,7 +114,9 @@ func TestHistoryTrimmed(t *testing.T) {
 	}
 }
 
-func TestHistoryBeyondTheRoom(t *testing.T) {
+func TestHistoryBeyondTheRoom(t *testing.T) { simtest.Run(t, testHistoryBeyondTheRoom) }
+
+func testHistoryBeyondTheRoom(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	r.publish(t, "lobby", "one", "two")
 	for _, seq := range []partition.Seq{3, 1<<64 - 1} {

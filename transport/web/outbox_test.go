@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/tls"
 	"encoding/binary"
-	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"github.com/centrifugal/protocol"
 
 	"github.com/roomlog/roomlog/internal/certs"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition"
 )
 
@@ -101,8 +101,8 @@ func TestTurns(t *testing.T) {
 // TestSlowReader lets a client read nothing for a while. The server must hold little for it, serve
 // others meanwhile, and then send everything in order.
 func TestSlowReader(t *testing.T) {
-	t.Run("plain", func(t *testing.T) { testSlowReader(t, nil) })
-	t.Run("TLS", func(t *testing.T) {
+	simtest.Subtest(t, "plain", func(t *testing.T) { testSlowReader(t, nil) })
+	simtest.Subtest(t, "TLS", func(t *testing.T) {
 		ca, err := certs.NewCA()
 		if err != nil {
 			t.Fatal(err)
@@ -124,11 +124,6 @@ func testSlowReader(t *testing.T, settings *tls.Config) {
 	s := startServer(t, r, func(cfg *Config) { cfg.TLS = settings })
 	token := tokenFor(t, "*=subscribe+publish")
 	slow, other := connect(t, s, token), connect(t, s, token)
-	below := slow.ws.NetConn()
-	if secure, ok := below.(*tls.Conn); ok {
-		below = secure.NetConn()
-	}
-	below.(*net.TCPConn).SetReadBuffer(64 << 10) // with less than a segment of loopback, TCP itself takes forever
 	for _, c := range []*sdk{slow, other} {
 		for _, room := range []string{"a", "b"} {
 			if got := c.ask(&protocol.Command{Subscribe: &protocol.SubscribeRequest{Channel: room}}); got.Subscribe == nil {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/centrifugal/protocol"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition"
 )
 
@@ -37,10 +38,7 @@ func TestResumes(t *testing.T) {
 
 // TestRecovery checks the reply to a subscribe, and from where on the messages come.
 func TestRecovery(t *testing.T) {
-	r := openReplica(t, partition.Config{})
-	s := startServer(t, r, nil)
 	token := tokenFor(t, "*=subscribe")
-	room := 0
 	for _, tt := range []struct {
 		name      string
 		from      position
@@ -57,10 +55,11 @@ func TestRecovery(t *testing.T) {
 		{name: "beyond the head", from: position{recover: true, epoch: "now", offset: 6}, offset: 5},
 	} {
 		for _, kind := range []protocol.Type{protocol.TypeJSON, protocol.TypeProtobuf} {
-			t.Run(fmt.Sprint(tt.name, " ", kind), func(t *testing.T) {
-				room++
+			simtest.Subtest(t, fmt.Sprint(tt.name, " ", kind), func(t *testing.T) {
+				r := openReplica(t, partition.Config{})
+				s := startServer(t, r, nil)
 				req := &protocol.SubscribeRequest{
-					Channel: fmt.Sprint("room ", room), Recover: tt.from.recover, Epoch: tt.from.epoch, Offset: uint64(tt.from.offset),
+					Channel: "lobby", Recover: tt.from.recover, Epoch: tt.from.epoch, Offset: uint64(tt.from.offset),
 				}
 				if tt.from.strict {
 					req.Flag = rejectUnrecovered
@@ -69,9 +68,6 @@ func TestRecovery(t *testing.T) {
 				c := dial(t, s, kind)
 				c.ask(&protocol.Command{Connect: &protocol.ConnectRequest{Token: token}})
 				got := c.ask(&protocol.Command{Subscribe: req})
-				for got.Error != nil && got.Error.Temporary { // no leader for a moment, on a busy machine
-					got = c.ask(&protocol.Command{Subscribe: req})
-				}
 				if tt.code > 0 {
 					if got.Error == nil || got.Error.Code != tt.code {
 						t.Errorf("got %v, want error %d", got, tt.code)
@@ -95,7 +91,9 @@ func TestRecovery(t *testing.T) {
 }
 
 // TestRecoveryAfterTrim comes back to a place that retention has removed.
-func TestRecoveryAfterTrim(t *testing.T) {
+func TestRecoveryAfterTrim(t *testing.T) { simtest.Run(t, testRecoveryAfterTrim) }
+
+func testRecoveryAfterTrim(t *testing.T) {
 	r := openReplica(t, partition.Config{ChunkBytes: 1, Retention: partition.Retention{Messages: 1}})
 	s := startServer(t, r, func(cfg *Config) { cfg.Recover = 1 << 30 })
 	r.trim(t, "x")
@@ -108,7 +106,9 @@ func TestRecoveryAfterTrim(t *testing.T) {
 
 // TestAheadOfReplica subscribes with a message that this replica does not know yet. It arrives, and
 // other commands are served meanwhile.
-func TestAheadOfReplica(t *testing.T) {
+func TestAheadOfReplica(t *testing.T) { simtest.Run(t, testAheadOfReplica) }
+
+func testAheadOfReplica(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	c := connect(t, startServer(t, r, nil), tokenFor(t, "x=subscribe+publish"))
 	subscribe := c.send(&protocol.Command{Subscribe: &protocol.SubscribeRequest{Channel: "x", Recover: true, Epoch: "now", Offset: 1}})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/centrifugal/protocol"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition"
 )
 
@@ -19,7 +20,9 @@ func (full) Reach() bool                                  { return true }
 
 // TestNoRelay: a node has neither a replica of a room nor a relay. Its clients learn that they can try
 // again, but only those who may read the room. The node itself is healthy.
-func TestNoRelay(t *testing.T) {
+func TestNoRelay(t *testing.T) { simtest.Run(t, testNoRelay) }
+
+func testNoRelay(t *testing.T) {
 	s := startServer(t, openReplica(t, partition.Config{}), func(cfg *Config) {
 		cfg.Replicas, cfg.Relays = partition.NewReplicas(1), full{}
 	})
@@ -58,7 +61,9 @@ func (slow) Reach() bool { return true }
 
 // TestCommandsWaitForNobody: a client asks for rooms that this node has to ask others for. Its other commands
 // are answered meanwhile. A subscription that was left before it began is not reported as begun.
-func TestCommandsWaitForNobody(t *testing.T) {
+func TestCommandsWaitForNobody(t *testing.T) { simtest.Run(t, testCommandsWaitForNobody) }
+
+func testCommandsWaitForNobody(t *testing.T) {
 	r := openReplica(t, partition.Config{})
 	r.publish(t, "x", "1")
 	others := slow{ownReplica{r.Partition}, make(chan struct{})}
