@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/roomlog/roomlog/client"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition"
 	"github.com/roomlog/roomlog/partition/drift"
 	"github.com/roomlog/roomlog/transport/fanout"
@@ -261,9 +262,11 @@ func TestRelayKeepsOrder(t *testing.T) {
 }
 
 // TestDelays: readers of a relay count as those of a replica do, and one that takes nothing is late.
-func TestDelays(t *testing.T) {
+func TestDelays(t *testing.T) { simtest.Run(t, testDelays) }
+
+func testDelays(t *testing.T) {
 	f, now := newFakeCluster(), time.Now()
-	s := &Relays{ // without tidy: the test has a time of its own, for which histograms need today's
+	s := &Relays{ // without tidy, because the test passes its own times
 		cfg: Config{
 			Logger: slog.New(slog.DiscardHandler), Partitions: 1, Epoch: func() string { return "now" },
 			Leader: func(int) (string, time.Duration) { return "n2", 0 }, Metrics: partition.NewMetrics(),

@@ -8,13 +8,15 @@ import (
 	"io"
 	"log/slog"
 	"math"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // fakeNode is a Source with two partitions.
@@ -278,8 +280,10 @@ func TestUnencodableAnswerIsAnError(t *testing.T) {
 	}
 }
 
-func TestGarbageDoesNoHarm(t *testing.T) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+func TestGarbageDoesNoHarm(t *testing.T) { simtest.Run(t, testGarbageDoesNoHarm) }
+
+func testGarbageDoesNoHarm(t *testing.T) {
+	listener, err := simtest.Sockets(t).Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -298,22 +302,21 @@ func TestGarbageDoesNoHarm(t *testing.T) {
 		{"a body", "POST /v1/partitions/0/transfer?to=a HTTP/1.1\r\nHost: a\r\nContent-Length: 99999999999\r\n\r\n", "400"},
 		{"an endless body", "POST /v1/node HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n", "400"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			conn, err := net.Dial("tcp", address)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer conn.Close()
-			if _, err := io.WriteString(conn, tt.send); err != nil {
-				t.Fatal(err)
-			}
-			line, err := bufio.NewReader(conn).ReadString('\n')
-			if err != nil || !strings.HasPrefix(line, "HTTP/1.1 "+tt.status) {
-				t.Errorf("answer %q, %v, want %s", line, err, tt.status)
-			}
-		})
+		conn, err := simtest.Sockets(t).Dial(t.Context(), address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn.SetDeadline(time.Now().Add(time.Millisecond)) // the server must not wait for the rest
+		if _, err := io.WriteString(conn, tt.send); err != nil {
+			t.Fatal(err)
+		}
+		line, err := bufio.NewReader(conn).ReadString('\n')
+		if err != nil || !strings.HasPrefix(line, "HTTP/1.1 "+tt.status) {
+			t.Errorf("%s: answer %q, %v, want %s", tt.name, line, err, tt.status)
+		}
+		conn.Close()
 	}
-	resp, err := http.Get("http://" + address + "/healthz")
+	resp, err := simtest.HTTPClient(t).Get("http://" + address + "/healthz")
 	if err != nil {
 		t.Fatal(err)
 	}
