@@ -5,16 +5,21 @@ import (
 	"time"
 
 	"github.com/roomlog/roomlog/client"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestNodesTellWhoIsAlive: a client learns of dead and of returning nodes by itself, also of the one that it is
 // connected to.
-func TestNodesTellWhoIsAlive(t *testing.T) {
-	cluster := Start(t, 3)
+func TestNodesTellWhoIsAlive(t *testing.T) { simtest.Run(t, testNodesTellWhoIsAlive) }
+
+func testNodesTellWhoIsAlive(t *testing.T) {
+	// A node dials a new link again after at most 200 ms, and a client pauses between its attempts, too.
+	const limit = 400 * time.Millisecond
+	cluster := startSimulated(t, 3)
 	c := cluster.Client(t)
 	alive := func(name string, want bool) {
 		t.Helper()
-		for end := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(limit); ; time.Sleep(time.Millisecond) {
 			nodes, err := c.Nodes(t.Context())
 			if err != nil {
 				t.Fatal(err)

@@ -35,6 +35,7 @@ import (
 	"github.com/roomlog/roomlog/internal/node"
 	"github.com/roomlog/roomlog/partition"
 	"github.com/roomlog/roomlog/transport/admin"
+	"github.com/roomlog/roomlog/transport/sockets"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -53,6 +54,7 @@ type Cluster struct {
 	dir   string
 	ca    []byte
 	names []string
+	dial  []client.Option // how clients reach the network
 
 	mu    sync.Mutex
 	nodes map[string]*member
@@ -67,14 +69,24 @@ type member struct {
 // loss of one.
 func Start(tb testing.TB, nodes int) *Cluster {
 	tb.Helper()
+	return start(tb, nodes, nil, devcluster.FreeAddrs)
+}
+
+// start is Start on the given network, on which freeAddrs finds unused addresses. A nil network is the operating
+// system's.
+func start(tb testing.TB, nodes int, network sockets.Network, freeAddrs func(n int) ([]string, error)) *Cluster {
+	tb.Helper()
 	if nodes < 1 {
 		tb.Fatalf("roomtest: a cluster has at least one node, not %d", nodes)
 	}
 	c := &Cluster{tb: tb, dir: tb.TempDir(), nodes: map[string]*member{}}
+	if network != nil {
+		c.dial = []client.Option{client.WithDialer(network.DialUDP)}
+	}
 	ca, err := certs.NewCA()
 	c.must(err)
 	c.ca = ca.CertPEM()
-	addrs, err := devcluster.FreeAddrs(3 * nodes)
+	addrs, err := freeAddrs(3 * nodes)
 	c.must(err)
 	peers := map[string]string{}
 	for i := range nodes {
@@ -90,7 +102,7 @@ func Start(tb testing.TB, nodes int) *Cluster {
 		c.nodes[name] = &member{config: node.Config{
 			Name: name, DataDir: filepath.Join(c.dir, name), Peer: peers[name], Listen: addrs[3*i+1], HTTP: addrs[3*i+2],
 			Members: peers, Partitions: partitions, Token: Token, CA: c.ca, Cert: cert, Version: "roomtest",
-			Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
+			Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), Sockets: network,
 		}}
 	}
 	tb.Cleanup(c.stop)
@@ -243,7 +255,7 @@ func (c *Cluster) Client(tb testing.TB, opts ...client.Option) *client.Client {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	opts = append([]client.Option{client.WithTLS(c.TLS()), client.WithToken(Token)}, opts...)
+	opts = slices.Concat([]client.Option{client.WithTLS(c.TLS()), client.WithToken(Token)}, c.dial, opts)
 	cl, err := client.Dial(ctx, c.Servers(), opts...)
 	if err != nil {
 		tb.Fatalf("roomtest: %v", err)

@@ -3,15 +3,28 @@ package roomtest
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/roomlog/roomlog/client"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
+// startSimulated is Start on the in-memory network of the test's bubble.
+func startSimulated(t *testing.T, nodes int) *Cluster {
+	t.Helper()
+	return start(t, nodes, simtest.Sockets(t), func(n int) (addrs []string, err error) {
+		for range n {
+			addrs = append(addrs, simtest.Net(t).FreeAddr())
+		}
+		return addrs, nil
+	})
+}
+
 // TestCluster publishes through the death of the room's leader, and reads everything with another client.
-func TestCluster(t *testing.T) {
-	cluster := Start(t, 3)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+func TestCluster(t *testing.T) { simtest.Run(t, testCluster) }
+
+func testCluster(t *testing.T) {
+	cluster := startSimulated(t, 3)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	c := cluster.Client(t, client.WithName("ann"))
 	publish := func(text string) {
@@ -32,7 +45,7 @@ func TestCluster(t *testing.T) {
 	for _, name := range cluster.Names() { // a rolling restart
 		cluster.Restart(name)
 	}
-	other, err := client.DialProfile(ctx, cluster.Profile())
+	other, err := client.DialProfile(ctx, cluster.Profile(), cluster.dial...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,9 +62,11 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// TestAll restarts a cluster whose nodes were all killed: the last one makes it ready.
-func TestAllKilled(t *testing.T) {
-	cluster := Start(t, 3)
+// TestAllKilled restarts a cluster whose nodes were all killed: the last one makes it ready.
+func TestAllKilled(t *testing.T) { simtest.Run(t, testAllKilled) }
+
+func testAllKilled(t *testing.T) {
+	cluster := startSimulated(t, 3)
 	for _, name := range cluster.Names() {
 		cluster.Kill(name)
 	}
