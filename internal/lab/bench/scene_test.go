@@ -11,6 +11,7 @@ import (
 	"github.com/roomlog/roomlog/internal/lab/rig"
 
 	"github.com/roomlog/roomlog/client"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/internal/trace"
 	"github.com/roomlog/roomlog/transport/admin"
 )
@@ -120,7 +121,9 @@ func sceneMessage(flow *room, number uint64, due time.Duration) client.Message {
 
 // TestFan: the messages of each publisher must be checked separately. Messages from before the
 // subscription and readers that read very slowly must not count for latencies.
-func TestFan(t *testing.T) {
+func TestFan(t *testing.T) { simtest.Run(t, testFan) }
+
+func testFan(t *testing.T) {
 	p := &part{rooms: []*room{{name: "r"}}, flows: make([][]*room, 1)}
 	n := 5
 	a, b := p.flow(0, &n), p.flow(0, &n)

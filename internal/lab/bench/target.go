@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"time"
@@ -28,6 +29,9 @@ type Target struct {
 	leaders []string      // leader of each partition when the target was created
 	ops     rig.Operators // of the nodes, in their order
 	web     []string      // addresses of the nodes' web listeners, if subscribers use those
+
+	// dialTCP, if not nil, connects to the web listeners. Tests set it.
+	dialTCP func(ctx context.Context, network, addr string) (net.Conn, error)
 
 	cluster *rig.Cluster // nil: this process did not start the cluster
 	dir     string       // temporary directory, which Close removes

@@ -42,7 +42,7 @@ type webEnd struct {
 
 // dialWeb connects to the web listener of a node.
 func (t *Target) dialWeb(ctx context.Context, node string) (*webClient, error) {
-	dialer := websocket.Dialer{TLSClientConfig: t.tls}
+	dialer := websocket.Dialer{TLSClientConfig: t.tls, NetDialContext: t.dialTCP}
 	ws, _, err := dialer.DialContext(ctx, "wss://"+t.web[t.place(node)]+"/connection/websocket", nil)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the web listener of %s: %w", node, err)

@@ -14,6 +14,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/roomlog/roomlog/client"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 const connected = `{"id":1,"connect":{"client":"x","ping":25,"pong":true}}`
@@ -22,7 +23,7 @@ const connected = `{"id":1,"connect":{"client":"x","ping":25,"pong":true}}`
 // answer returns.
 func webServer(t *testing.T, answer func(frame string) []string) *webClient {
 	t.Helper()
-	s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ws, err := (&websocket.Upgrader{}).Upgrade(w, r, nil)
 		if err != nil {
 			t.Error(err)
@@ -40,12 +41,20 @@ func webServer(t *testing.T, answer func(frame string) []string) *webClient {
 				}
 			}
 		}
-	}))
+	})
+	l, err := simtest.Sockets(t).Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: handler}}
+	s.StartTLS()
 	t.Cleanup(s.Close)
 	pool := x509.NewCertPool()
 	pool.AddCert(s.Certificate())
 	target := &Target{
-		nodes: []client.Node{{Name: "n1"}}, web: []string{s.Listener.Addr().String()}, tls: &tls.Config{RootCAs: pool}, token: "secret",
+		nodes: []client.Node{{Name: "n1"}}, web: []string{s.Listener.Addr().String()}, token: "secret", dialTCP: simtest.DialContext(t),
+		// The certificate of httptest expires before simtest.Start.
+		tls: &tls.Config{RootCAs: pool, Time: func() time.Time { return s.Certificate().NotBefore }},
 	}
 	c, err := target.dialWeb(t.Context(), "n1")
 	if err != nil {
@@ -65,7 +74,9 @@ func publication(n uint64) string {
 func push(n uint64) string { return `{"push":{"channel":"r","pub":` + publication(n) + `}}` }
 
 // TestWebMessages: messages may come in the reply to subscribe, several in a frame, and beside pings.
-func TestWebMessages(t *testing.T) {
+func TestWebMessages(t *testing.T) { simtest.Run(t, testWebMessages) }
+
+func testWebMessages(t *testing.T) {
 	frames, pongs := make(chan string, 10), 0
 	c := webServer(t, func(frame string) []string {
 		frames <- frame
@@ -109,7 +120,9 @@ func TestWebMessages(t *testing.T) {
 }
 
 // TestWebRefused: the error of a server must end the subscription.
-func TestWebRefused(t *testing.T) {
+func TestWebRefused(t *testing.T) { simtest.Run(t, testWebRefused) }
+
+func testWebRefused(t *testing.T) {
 	c := webServer(t, func(frame string) []string {
 		if strings.Contains(frame, "connect") {
 			return []string{connected}
@@ -124,7 +137,9 @@ func TestWebRefused(t *testing.T) {
 }
 
 // TestWebOutlet: Flush must wait for the ack of every message, and end with the connection.
-func TestWebOutlet(t *testing.T) {
+func TestWebOutlet(t *testing.T) { simtest.Run(t, testWebOutlet) }
+
+func testWebOutlet(t *testing.T) {
 	acks := make(chan struct{})
 	c := webServer(t, func(frame string) []string {
 		if strings.Contains(frame, "publish") {
@@ -140,7 +155,7 @@ func TestWebOutlet(t *testing.T) {
 		}
 	}
 	acks <- struct{}{}
-	short, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+	short, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := o.Flush(short); err != context.DeadlineExceeded {
 		t.Errorf("with an ack missing: %v", err)

@@ -5,12 +5,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
@@ -20,7 +20,7 @@ func fakeNodes(t *testing.T, answer func(node string) []admin.PartitionStatus) O
 	var o Operators
 	for i := range 3 {
 		name := fmt.Sprintf("n%d", i+1)
-		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		srv := simtest.HTTPServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Authorization") != "Bearer secret" || r.URL.Path != "/v1/partitions" {
 				http.Error(w, "no", http.StatusUnauthorized)
 				return
@@ -28,8 +28,7 @@ func fakeNodes(t *testing.T, answer func(node string) []admin.PartitionStatus) O
 			w.Header().Set(admin.NodeHeader, name)
 			json.NewEncoder(w).Encode(answer(name))
 		}))
-		t.Cleanup(srv.Close)
-		o = append(o, admin.Client{Node: name, Address: srv.Listener.Addr().String(), Token: "secret"})
+		o = append(o, admin.Client{Node: name, Address: srv.Listener.Addr().String(), Token: "secret", HTTP: simtest.HTTPClient(t)})
 	}
 	return o
 }
@@ -51,7 +50,7 @@ func TestAgree(t *testing.T) {
 		{"behind", []admin.PartitionStatus{held(0, 6, "aa"), held(1, 9, "bb")}, "partition 0"},
 		{"a partition missing", same[:1], "partition 1 has only 2 replicas"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		simtest.Subtest(t, tt.name, func(t *testing.T) {
 			r := fakeNodes(t, func(node string) []admin.PartitionStatus {
 				if node == "n3" {
 					return tt.n3
@@ -64,7 +63,7 @@ func TestAgree(t *testing.T) {
 			}
 		})
 	}
-	t.Run("no hash", func(t *testing.T) {
+	simtest.Subtest(t, "no hash", func(t *testing.T) {
 		r := fakeNodes(t, func(string) []admin.PartitionStatus { return []admin.PartitionStatus{held(0, 7, ""), held(1, 9, "")} })
 		if err := r.agree(t.Context(), 2); err == nil {
 			t.Error("replicas without a hash agree")
@@ -72,7 +71,9 @@ func TestAgree(t *testing.T) {
 	})
 }
 
-func TestAwaitAgreement(t *testing.T) {
+func TestAwaitAgreement(t *testing.T) { simtest.Run(t, testAwaitAgreement) }
+
+func testAwaitAgreement(t *testing.T) {
 	var asked atomic.Int64
 	r := fakeNodes(t, func(node string) []admin.PartitionStatus {
 		if node == "n2" && asked.Add(1) < 3 {
@@ -97,7 +98,9 @@ func TestAwaitAgreement(t *testing.T) {
 	}
 }
 
-func TestLeaders(t *testing.T) {
+func TestLeaders(t *testing.T) { simtest.Run(t, testLeaders) }
+
+func testLeaders(t *testing.T) {
 	o := fakeNodes(t, func(node string) []admin.PartitionStatus {
 		switch node {
 		case "n1": // it has not heard that it was voted out
