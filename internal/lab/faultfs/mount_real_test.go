@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && real
 
 package faultfs
 
@@ -96,7 +96,7 @@ func (f *FS) ls(tb testing.TB) string {
 	return strings.Join(names, " ")
 }
 
-func TestSyncedSurvives(t *testing.T) {
+func TestRealSyncedSurvives(t *testing.T) {
 	f := start(t, Options{})
 	f.put(t, "kept", "old", true)
 	f.put(t, "kept", "NEW and longer", false)
@@ -122,7 +122,7 @@ func TestSyncedSurvives(t *testing.T) {
 	}
 }
 
-func TestReplace(t *testing.T) {
+func TestRealReplace(t *testing.T) {
 	f := start(t, Options{})
 	f.put(t, "a", "old", true)
 	lost, err := f.Replace()
@@ -137,9 +137,9 @@ func TestReplace(t *testing.T) {
 	}
 }
 
-// TestFdatasync: fdatasync of a file must make its size durable. Its name must become durable only
+// TestRealFdatasync: fdatasync of a file must make its size durable. Its name must become durable only
 // with the directory, unless NamesWithFile is set.
-func TestFdatasync(t *testing.T) {
+func TestRealFdatasync(t *testing.T) {
 	for _, with := range []bool{false, true} {
 		f := start(t, Options{NamesWithFile: with})
 		file, err := os.Create(filepath.Join(f.Dir(), "a"))
@@ -161,7 +161,7 @@ func TestFdatasync(t *testing.T) {
 	}
 }
 
-func TestSomeSurvive(t *testing.T) {
+func TestRealSomeSurvive(t *testing.T) {
 	f := start(t, Options{})
 	f.put(t, "a", strings.Repeat("a", 64<<10), true)
 	f.put(t, "a", strings.Repeat("b", 64<<10), false)
@@ -172,7 +172,7 @@ func TestSomeSurvive(t *testing.T) {
 	}
 }
 
-func TestLying(t *testing.T) {
+func TestRealLying(t *testing.T) {
 	f := start(t, Options{})
 	f.put(t, "a", "old", true)
 	f.SetLying(true)
@@ -187,7 +187,7 @@ func TestLying(t *testing.T) {
 	}
 }
 
-func TestFiles(t *testing.T) {
+func TestRealFiles(t *testing.T) {
 	f := start(t, Options{})
 	path := filepath.Join(f.Dir(), "a")
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
@@ -235,7 +235,7 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-func TestDirectories(t *testing.T) {
+func TestRealDirectories(t *testing.T) {
 	f := start(t, Options{})
 	sub := filepath.Join(f.Dir(), "x", "y")
 	must(t, os.MkdirAll(sub, 0o700))
@@ -254,7 +254,7 @@ func TestDirectories(t *testing.T) {
 	}
 }
 
-func TestFlock(t *testing.T) {
+func TestRealFlock(t *testing.T) {
 	f := start(t, Options{})
 	open := func() *os.File {
 		file, err := os.OpenFile(filepath.Join(f.Dir(), "LOCK"), os.O_CREATE|os.O_RDWR, 0o600)
@@ -276,10 +276,10 @@ func TestFlock(t *testing.T) {
 	must(t, lock(three))
 }
 
-// TestMmap maps a file in another process, read-only and shared, as bbolt does. The mapping must
+// TestRealMmap maps a file in another process, read-only and shared, as bbolt does. The mapping must
 // show what was written with pwrite, also after the file has grown. After a power cut it must show
 // what was durable.
-func TestMmap(t *testing.T) {
+func TestRealMmap(t *testing.T) {
 	f := start(t, Options{})
 	for range 2 {
 		if out, err := child("mmap", f.Dir()).CombinedOutput(); err != nil {
@@ -333,7 +333,7 @@ func mapFile(dir string) error {
 	return syscall.Munmap(m)
 }
 
-func TestMountsAreApart(t *testing.T) {
+func TestRealMountsAreApart(t *testing.T) {
 	a, b := start(t, Options{}), start(t, Options{})
 	a.put(t, "a", "a", true)
 	b.put(t, "b", "b", true)
@@ -349,7 +349,7 @@ func TestMountsAreApart(t *testing.T) {
 	}
 }
 
-func TestRestoreRefusesWithAFileOpen(t *testing.T) {
+func TestRealRestoreRefusesWithAFileOpen(t *testing.T) {
 	f := start(t, Options{})
 	f.closing = 0
 	f.put(t, "a", "a", true)
@@ -373,7 +373,7 @@ func mounted(tb testing.TB, dir string) bool {
 	return strings.Contains(string(b), " "+dir+" fuse.faultfs ")
 }
 
-func TestCloseWithAFileOpen(t *testing.T) {
+func TestRealCloseWithAFileOpen(t *testing.T) {
 	dir := t.TempDir()
 	f, err := Mount(dir, Options{})
 	must(t, err)
@@ -407,9 +407,9 @@ func mountForEver(dir string) error {
 	select {}
 }
 
-// TestAKilledProcessLeavesNoMount kills a process that has mounted a file system and waits for its
+// TestRealAKilledProcessLeavesNoMount kills a process that has mounted a file system and waits for its
 // own answer.
-func TestAKilledProcessLeavesNoMount(t *testing.T) {
+func TestRealAKilledProcessLeavesNoMount(t *testing.T) {
 	dir := t.TempDir()
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_FORCE|unix.MNT_DETACH) }) // otherwise the process hangs if the test fails
 	cmd := child("mount", dir)
@@ -442,7 +442,7 @@ func until(tb testing.TB, what string, cond func() bool) {
 	}
 }
 
-func TestMountSaysWhatIsMissing(t *testing.T) {
+func TestRealMountSaysWhatIsMissing(t *testing.T) {
 	for err, want := range map[error]string{
 		syscall.ENOENT: "modprobe fuse", syscall.ENODEV: "modprobe fuse",
 		syscall.EPERM: "CAP_SYS_ADMIN", syscall.EACCES: "CAP_SYS_ADMIN",

@@ -1,4 +1,4 @@
-//go:build long && linux && amd64
+//go:build linux && amd64 && real
 
 package faultclock_test
 
@@ -17,10 +17,10 @@ const (
 	patience = 30 * time.Second
 )
 
-// TestLongClusterLeaderSkewed moves the clock of a leader a day ahead, then the clock of the next
+// TestRealClusterLeaderSkewed moves the clock of a leader a day ahead, then the clock of the next
 // leader a day back, and then corrects both. Each leader must hand over its leadership. Messages
 // published in the meantime must not be lost and must have the right time.
-func TestLongClusterLeaderSkewed(t *testing.T) {
+func TestRealClusterLeaderSkewed(t *testing.T) {
 	t.Parallel()
 	start := time.Now()
 	p := clustertest.StartProcesses(t, 4)

@@ -1,3 +1,5 @@
+//go:build real
+
 // Package packaging has the tests of the scripts in the packages.
 package packaging
 
@@ -9,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestPostinstall installs the package where the administrator has made one buffer larger, and not the other.
-func TestPostinstall(t *testing.T) {
+// TestRealPostinstall installs the package where the administrator has made one buffer larger, and not the other.
+func TestRealPostinstall(t *testing.T) {
 	root := t.TempDir()
 	put := func(path, text string) {
 		t.Helper()

@@ -1,3 +1,5 @@
+//go:build linux && real
+
 package devcluster
 
 import (
@@ -14,9 +16,9 @@ import (
 	"time"
 )
 
-// TestNodesDieWithTheirParent kills a process that runs a cluster. The node must stop, which ends
+// TestRealNodesDieWithTheirParent kills a process that runs a cluster. The node must stop, which ends
 // the connection to it.
-func TestNodesDieWithTheirParent(t *testing.T) {
+func TestRealNodesDieWithTheirParent(t *testing.T) {
 	dir := t.TempDir()
 	l := prepare(t, Options{Dir: dir, Nodes: 1, BasePort: FreePorts})
 	self, err := os.Executable()
@@ -60,9 +62,9 @@ func TestNodesDieWithTheirParent(t *testing.T) {
 	}
 }
 
-// TestNodesOutliveTheThreadThatAskedForThem ends the thread that called Start. If that thread had
+// TestRealNodesOutliveTheThreadThatAskedForThem ends the thread that called Start. If that thread had
 // started the process itself, the node would now be stopped.
-func TestNodesOutliveTheThreadThatAskedForThem(t *testing.T) {
+func TestRealNodesOutliveTheThreadThatAskedForThem(t *testing.T) {
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

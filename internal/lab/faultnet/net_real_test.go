@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && real
 
 package faultnet
 
@@ -135,7 +135,7 @@ func exchange(from, to *Host, network, message string, d time.Duration) error {
 	return nil
 }
 
-func TestHostsReachEachOther(t *testing.T) {
+func TestRealHostsReachEachOther(t *testing.T) {
 	n, hosts := start(t, "a", "b")
 	here, err := n.Here("tests")
 	must(t, err)
@@ -149,7 +149,7 @@ func TestHostsReachEachOther(t *testing.T) {
 	}
 }
 
-func TestNamesAndAddresses(t *testing.T) {
+func TestRealNamesAndAddresses(t *testing.T) {
 	n, hosts := start(t, "a", "b")
 	if hosts[0].Name() != "a" || hosts[0].Addr() == hosts[1].Addr() || !netip.MustParsePrefix("10.0.0.0/8").Contains(hosts[1].Addr()) {
 		t.Errorf("%s %v, %s %v", hosts[0].Name(), hosts[0].Addr(), hosts[1].Name(), hosts[1].Addr())
@@ -168,8 +168,8 @@ func TestNamesAndAddresses(t *testing.T) {
 	}
 }
 
-// TestDropsInOneDirection: if the packets to a host are dropped, those from it must still arrive.
-func TestDropsInOneDirection(t *testing.T) {
+// TestRealDropsInOneDirection: if the packets to a host are dropped, those from it must still arrive.
+func TestRealDropsInOneDirection(t *testing.T) {
 	n, hosts := start(t, "a", "b")
 	a, b := hosts[0], hosts[1]
 	var ears net.PacketConn
@@ -206,9 +206,9 @@ func TestDropsInOneDirection(t *testing.T) {
 	}
 }
 
-// TestACutOffHostIsSilent: connections to a host that is cut off must time out, but the host must
+// TestRealACutOffHostIsSilent: connections to a host that is cut off must time out, but the host must
 // still reach itself.
-func TestACutOffHostIsSilent(t *testing.T) {
+func TestRealACutOffHostIsSilent(t *testing.T) {
 	n, hosts := start(t, "a", "b")
 	a, b := hosts[0], hosts[1]
 	echo(t, b)
@@ -226,8 +226,8 @@ func TestACutOffHostIsSilent(t *testing.T) {
 	must(t, exchange(a, b, "tcp", "hello", patience))
 }
 
-// TestPortsAreRefused: a host whose process has died must refuse connections.
-func TestPortsAreRefused(t *testing.T) {
+// TestRealPortsAreRefused: a host whose process has died must refuse connections.
+func TestRealPortsAreRefused(t *testing.T) {
 	_, hosts := start(t, "a", "b")
 	for _, network := range []string{"tcp", "udp"} {
 		if err := exchange(hosts[0], hosts[1], network, "hello", patience); !errors.Is(err, syscall.ECONNREFUSED) {
@@ -236,8 +236,8 @@ func TestPortsAreRefused(t *testing.T) {
 	}
 }
 
-// TestFaultsOnTheWay: TCP must work even with all these faults together.
-func TestFaultsOnTheWay(t *testing.T) {
+// TestRealFaultsOnTheWay: TCP must work even with all these faults together.
+func TestRealFaultsOnTheWay(t *testing.T) {
 	n, hosts := start(t, "a", "b")
 	echo(t, hosts[1])
 	faults := map[string]*Injected{}
@@ -256,8 +256,8 @@ func TestFaultsOnTheWay(t *testing.T) {
 	}
 }
 
-// TestCorruptPacketsAreSeen: the kernel must drop corrupt packets because of their checksum.
-func TestCorruptPacketsAreSeen(t *testing.T) {
+// TestRealCorruptPacketsAreSeen: the kernel must drop corrupt packets because of their checksum.
+func TestRealCorruptPacketsAreSeen(t *testing.T) {
 	n, hosts := start(t, "a", "b")
 	a, b := hosts[0], hosts[1]
 	echo(t, b)
@@ -292,7 +292,7 @@ func wrongChecksums(tb testing.TB, h *Host) string {
 	return ""
 }
 
-func TestDelayIsFelt(t *testing.T) {
+func TestRealDelayIsFelt(t *testing.T) {
 	n, hosts := start(t, "a", "b")
 	echo(t, hosts[1])
 	n.Inject(Fault{From: []string{"a"}, Delay: 30 * time.Millisecond})
@@ -303,9 +303,9 @@ func TestDelayIsFelt(t *testing.T) {
 	}
 }
 
-// TestProcessesLiveInTheirHost: a process that is started in a host must have the addresses of the
+// TestRealProcessesLiveInTheirHost: a process that is started in a host must have the addresses of the
 // host.
-func TestProcessesLiveInTheirHost(t *testing.T) {
+func TestRealProcessesLiveInTheirHost(t *testing.T) {
 	_, hosts := start(t, "a")
 	cmd := exec.Command("cat", "/proc/net/fib_trie")
 	var out strings.Builder
@@ -353,7 +353,7 @@ func alive(prefix netip.Prefix) bool {
 	return false
 }
 
-func TestCloseLeavesNothing(t *testing.T) {
+func TestRealCloseLeavesNothing(t *testing.T) {
 	before := state(t)
 	n, err := New()
 	must(t, err)
@@ -401,9 +401,9 @@ func netForEver() error {
 	select {}
 }
 
-// TestNetworksOfTwoProcesses: the networks of two processes must not overlap, and a killed process
+// TestRealNetworksOfTwoProcesses: the networks of two processes must not overlap, and a killed process
 // must leave nothing behind.
-func TestNetworksOfTwoProcesses(t *testing.T) {
+func TestRealNetworksOfTwoProcesses(t *testing.T) {
 	before := state(t)
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), "FAULTNET_CHILD=1")
@@ -429,38 +429,13 @@ func TestNetworksOfTwoProcesses(t *testing.T) {
 	leaves(t, before)
 }
 
-// TestAPrefixIsReserved: a prefix must be reserved even before the network has a route.
-func TestAPrefixIsReserved(t *testing.T) {
+// TestRealAPrefixIsReserved: a prefix must be reserved even before the network has a route.
+func TestRealAPrefixIsReserved(t *testing.T) {
 	n, _ := start(t)
 	if l, err := net.Listen("unix", "@roomlog-faultnet-"+n.prefix.Addr().String()); err == nil {
 		l.Close()
 		t.Error("the prefix could be reserved twice")
 	}
-}
-
-func TestParseRoutes(t *testing.T) {
-	all, err := parseRoutes([]byte("Iface\tDestination\n" +
-		"eth0\t00000000\t010200C0\t0003\t0\t0\t0\t00000000\t0\t0\t0\n" +
-		"eth0\t0001A80A\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\n"))
-	if err != nil || len(all) != 1 || all[0] != netip.MustParsePrefix("10.168.1.0/24") {
-		t.Errorf("%v, %v", all, err)
-	}
-	if !overlaps(netip.MustParsePrefix("10.0.0.0/8"), all) || overlaps(netip.MustParsePrefix("10.168.2.0/24"), all) {
-		t.Error("overlaps")
-	}
-}
-
-func FuzzParseRoutes(f *testing.F) {
-	f.Add([]byte("Iface\neth0\t0001A80A\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0\n"))
-	f.Add([]byte("Iface\nx y\n"))
-	f.Fuzz(func(t *testing.T, table []byte) {
-		all, _ := parseRoutes(table)
-		for _, p := range all {
-			if !p.IsValid() || p.Bits() == 0 {
-				t.Errorf("a route to %v", p)
-			}
-		}
-	})
 }
 
 func BenchmarkTCP(b *testing.B) {

@@ -1,3 +1,5 @@
+//go:build real
+
 package devcluster
 
 import (
@@ -59,7 +61,7 @@ func nextExit(t *testing.T, exits <-chan Exit) Exit {
 	}
 }
 
-func TestKillAndStartAgain(t *testing.T) {
+func TestRealKillAndStartAgain(t *testing.T) {
 	c, exits := runCluster(t)
 	ready(t, c)
 	pid, ok := c.PID("n2")
@@ -95,7 +97,7 @@ func TestKillAndStartAgain(t *testing.T) {
 	}
 }
 
-func TestTerminate(t *testing.T) {
+func TestRealTerminate(t *testing.T) {
 	c, exits := runCluster(t)
 	ready(t, c)
 	if err := c.Terminate("n1"); err != nil {
@@ -106,14 +108,14 @@ func TestTerminate(t *testing.T) {
 	}
 }
 
-func TestAnUnaskedExitIsTold(t *testing.T) {
+func TestRealAnUnaskedExitIsTold(t *testing.T) {
 	_, exits := runCluster(t, "FAKE_n3=exit")
 	if e := nextExit(t, exits); e.Node != "n3" || e.How != "exit status 3" || e.Asked {
 		t.Errorf("the exit of n3 is %+v", e)
 	}
 }
 
-func TestPauseAndResume(t *testing.T) {
+func TestRealPauseAndResume(t *testing.T) {
 	c, _ := runCluster(t)
 	ready(t, c)
 	if err := c.Pause("n1"); err != nil {
@@ -136,9 +138,9 @@ func TestPauseAndResume(t *testing.T) {
 	ready(t, c)
 }
 
-// TestHooks checks that the cluster starts processes with Config.Start and connects to them with
+// TestRealHooks checks that the cluster starts processes with Config.Start and connects to them with
 // Config.Dial.
-func TestHooks(t *testing.T) {
+func TestRealHooks(t *testing.T) {
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -176,7 +178,7 @@ func TestHooks(t *testing.T) {
 	}
 }
 
-func TestWaitReadyTellsWhy(t *testing.T) {
+func TestRealWaitReadyTellsWhy(t *testing.T) {
 	t.Run("a process that ends", func(t *testing.T) {
 		c, _ := runCluster(t, "FAKE_n2=exit")
 		err := c.WaitReady(testContext(t))
@@ -207,7 +209,7 @@ func TestWaitReadyTellsWhy(t *testing.T) {
 	})
 }
 
-func TestClose(t *testing.T) {
+func TestRealClose(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		env    string
@@ -253,7 +255,7 @@ func TestClose(t *testing.T) {
 	}
 }
 
-func TestEnvironmentOfTheNodes(t *testing.T) {
+func TestRealEnvironmentOfTheNodes(t *testing.T) {
 	t.Setenv("GOMAXPROCS", "")
 	t.Setenv("ROOMLOG_LISTEN", "127.0.0.1:1")
 	t.Setenv("ROOMLOG_LOG_LEVEL", "debug")

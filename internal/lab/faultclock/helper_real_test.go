@@ -1,3 +1,5 @@
+//go:build linux && amd64 && real
+
 package faultclock_test
 
 import (

@@ -1,3 +1,5 @@
+//go:build linux && amd64 && real
+
 package faultclock_test
 
 import (
@@ -15,7 +17,7 @@ import (
 	"github.com/roomlog/roomlog/internal/lab/faultclock"
 )
 
-func TestSkew(t *testing.T) {
+func TestRealSkew(t *testing.T) {
 	h := startHelper(t)
 	c := attach(t, h.pid())
 	h.reads(0)
@@ -45,8 +47,8 @@ func TestSkew(t *testing.T) {
 	}
 }
 
-// TestCarry reads the clock at all positions within a second.
-func TestCarry(t *testing.T) {
+// TestRealCarry reads the clock at all positions within a second.
+func TestRealCarry(t *testing.T) {
 	t.Parallel()
 	h := startHelper(t)
 	c := attach(t, h.pid())
@@ -61,9 +63,9 @@ func TestCarry(t *testing.T) {
 	}
 }
 
-// TestOneProcessOnly: a change to one process must affect neither another process of the same
+// TestRealOneProcessOnly: a change to one process must affect neither another process of the same
 // program nor this one.
-func TestOneProcessOnly(t *testing.T) {
+func TestRealOneProcessOnly(t *testing.T) {
 	skewed, other, own := startHelper(t), startHelper(t), read()
 	c := attach(t, skewed.pid())
 	must(t, c.Set(time.Hour))
@@ -79,9 +81,9 @@ func TestOneProcessOnly(t *testing.T) {
 	}
 }
 
-// TestAttachAgain: a second Clock for a process must continue with the offset and count of the
+// TestRealAttachAgain: a second Clock for a process must continue with the offset and count of the
 // first one. After Close, it must begin from zero.
-func TestAttachAgain(t *testing.T) {
+func TestRealAttachAgain(t *testing.T) {
 	h := startHelper(t)
 	first, err := faultclock.Attach(h.pid())
 	must(t, err)
@@ -104,8 +106,8 @@ func TestAttachAgain(t *testing.T) {
 	h.reads(0)
 }
 
-// TestAttachesUnderLoad repeatedly changes the code of a busy process.
-func TestAttachesUnderLoad(t *testing.T) {
+// TestRealAttachesUnderLoad repeatedly changes the code of a busy process.
+func TestRealAttachesUnderLoad(t *testing.T) {
 	const a, b = 3 * time.Second, -3 * time.Second
 	h := startHelper(t)
 	h.ask(0, a, b)
@@ -131,9 +133,9 @@ func TestAttachesUnderLoad(t *testing.T) {
 	}
 }
 
-// TestStrobe switches between two offsets. A busy process must always read one of them, never a
+// TestRealStrobe switches between two offsets. A busy process must always read one of them, never a
 // mixture of their bytes.
-func TestStrobe(t *testing.T) {
+func TestRealStrobe(t *testing.T) {
 	const a, b = time.Duration(0x0102030405060708), time.Duration(-0x0112233445566778)
 	h := startHelper(t)
 	c := attach(t, h.pid())
@@ -148,8 +150,8 @@ func TestStrobe(t *testing.T) {
 	}
 }
 
-// TestStoppedStaysStopped: if a process was already stopped, attaching must not resume it.
-func TestStoppedStaysStopped(t *testing.T) {
+// TestRealStoppedStaysStopped: if a process was already stopped, attaching must not resume it.
+func TestRealStoppedStaysStopped(t *testing.T) {
 	h := startHelper(t)
 	c := attachStopped(t, h)
 	must(t, c.Set(time.Second))
@@ -196,7 +198,7 @@ func stoppedNow(t *testing.T, pid int) bool {
 	return len(threads) > 0
 }
 
-func TestEnded(t *testing.T) {
+func TestRealEnded(t *testing.T) {
 	h := startHelper(t)
 	c := attach(t, h.pid())
 	h.end()
@@ -213,8 +215,8 @@ func TestEnded(t *testing.T) {
 	}
 }
 
-// TestWithoutPrivilege attaches as a user who does not own the process.
-func TestWithoutPrivilege(t *testing.T) {
+// TestRealWithoutPrivilege attaches as a user who does not own the process.
+func TestRealWithoutPrivilege(t *testing.T) {
 	h := startHelper(t)
 	asNobody(t, func() {
 		if _, err := faultclock.Attach(h.pid()); !errors.Is(err, faultclock.ErrPermission) {
@@ -241,7 +243,7 @@ func asNobody(t *testing.T, f func()) {
 	}
 }
 
-func TestOffsetTooLarge(t *testing.T) {
+func TestRealOffsetTooLarge(t *testing.T) {
 	c := attach(t, startHelper(t).pid())
 	for _, offset := range []time.Duration{math.MaxInt64, math.MinInt64} {
 		if err := c.Set(offset); err == nil {

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && real
 
 package faultfs
 
@@ -52,7 +52,7 @@ func within(t *testing.T, what string, do func() error) error {
 	}
 }
 
-func TestAnotherNamespaceHoldsTheMount(t *testing.T) {
+func TestRealAnotherNamespaceHoldsTheMount(t *testing.T) {
 	f, err := Mount(t.TempDir(), Options{})
 	must(t, err)
 	f.put(t, "kept", "data", true)
@@ -65,8 +65,8 @@ func TestAnotherNamespaceHoldsTheMount(t *testing.T) {
 	must(t, within(t, "Close", f.Close))
 }
 
-// TestCannotAbort: if the connection cannot be aborted, Close must give up and say why.
-func TestCannotAbort(t *testing.T) {
+// TestRealCannotAbort: if the connection cannot be aborted, Close must give up and say why.
+func TestRealCannotAbort(t *testing.T) {
 	f, err := Mount(t.TempDir(), Options{})
 	must(t, err)
 	holdMounts(t)

@@ -1,3 +1,5 @@
+//go:build real
+
 package devcluster
 
 import (
@@ -7,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestFreeAddrsBesideChildren: a port that was found free can be bound at once, although children are being started.
-func TestFreeAddrsBesideChildren(t *testing.T) {
+// TestRealFreeAddrsBesideChildren: a port that was found free can be bound at once, although children are being started.
+func TestRealFreeAddrsBesideChildren(t *testing.T) {
 	stop := make(chan struct{})
 	var starters sync.WaitGroup
 	defer starters.Wait()

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && real
 
 package faultfs
 
@@ -16,7 +16,7 @@ func under(prefix string) func(string) bool {
 	return func(path string) bool { return strings.HasPrefix(path, prefix) }
 }
 
-func TestErrors(t *testing.T) {
+func TestRealErrors(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		op   Op
@@ -63,7 +63,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-func TestFaultsMatchPaths(t *testing.T) {
+func TestRealFaultsMatchPaths(t *testing.T) {
 	f := start(t, Options{})
 	must(t, os.Mkdir(filepath.Join(f.Dir(), "d"), 0o700))
 	fault := f.Inject(Fault{Ops: Writes | Names, Match: under("d/"), Err: syscall.EDQUOT})
@@ -84,7 +84,7 @@ func TestFaultsMatchPaths(t *testing.T) {
 	}
 }
 
-func TestAFailedFsyncIsNotMadeGood(t *testing.T) {
+func TestRealAFailedFsyncIsNotMadeGood(t *testing.T) {
 	f := start(t, Options{})
 	f.put(t, "a", "old", true)
 	file, err := os.OpenFile(filepath.Join(f.Dir(), "a"), os.O_RDWR, 0)
@@ -131,7 +131,7 @@ func outcome(t *testing.T, done chan error) error {
 	}
 }
 
-func TestAStallEndsWithOff(t *testing.T) {
+func TestRealAStallEndsWithOff(t *testing.T) {
 	f := start(t, Options{})
 	fault, done := stalled(t, f, Fault{Ops: Syncs, Stall: UntilOff})
 	f.put(t, "b", "others go on", false)
@@ -153,7 +153,7 @@ func TestAStallEndsWithOff(t *testing.T) {
 	}
 }
 
-func TestAStallEndsByItself(t *testing.T) {
+func TestRealAStallEndsByItself(t *testing.T) {
 	f := start(t, Options{})
 	begin := time.Now()
 	_, done := stalled(t, f, Fault{Ops: Syncs, Stall: 30 * time.Millisecond, Err: syscall.EIO})
@@ -165,7 +165,7 @@ func TestAStallEndsByItself(t *testing.T) {
 	}
 }
 
-func TestAStallEndsWithTheCut(t *testing.T) {
+func TestRealAStallEndsWithTheCut(t *testing.T) {
 	f := start(t, Options{})
 	must(t, f.syncDir("."))
 	_, done := stalled(t, f, Fault{Ops: Syncs, Stall: UntilOff})
@@ -180,7 +180,7 @@ func TestAStallEndsWithTheCut(t *testing.T) {
 	f.put(t, "a", "a", true) // the fault is removed, too
 }
 
-func TestFull(t *testing.T) {
+func TestRealFull(t *testing.T) {
 	f := start(t, Options{})
 	f.put(t, "a", "a", true)
 	f.SetFree(2 * blockSize)
@@ -204,7 +204,7 @@ func TestFull(t *testing.T) {
 	}
 }
 
-func TestFlip(t *testing.T) {
+func TestRealFlip(t *testing.T) {
 	f := start(t, Options{})
 	must(t, os.Mkdir(filepath.Join(f.Dir(), "d"), 0o700))
 	f.put(t, "d/a", strings.Repeat("\x00", 2*blockSize), true)

@@ -1,3 +1,5 @@
+//go:build linux && real
+
 package bench
 
 import (
@@ -6,8 +8,8 @@ import (
 	"time"
 )
 
-// TestProcessCPU: the CPU clock of a process named by its id must be that of this process.
-func TestProcessCPU(t *testing.T) {
+// TestRealProcessCPU: the CPU clock of a process named by its id must be that of this process.
+func TestRealProcessCPU(t *testing.T) {
 	before, err := ownCPU()
 	if err != nil {
 		t.Fatal(err)
@@ -34,7 +36,7 @@ func TestProcessCPU(t *testing.T) {
 	}
 }
 
-func TestResidentBytes(t *testing.T) {
+func TestRealResidentBytes(t *testing.T) {
 	before, err := residentBytes(os.Getpid())
 	if err != nil {
 		t.Fatal(err)
