@@ -75,7 +75,7 @@ func (c slowConn) Read(b []byte) (int, error) {
 func TestRebuildTooFast(t *testing.T) { simtest.Run(t, testRebuildTooFast) }
 
 func testRebuildTooFast(t *testing.T) {
-	const messages, size, rate = 40, 64 << 10, 256 << 10 // Catching up takes ten seconds.
+	const messages, size, rate = 100, 64 << 10, 256 << 10 // Catching up takes 25 s, longer than two nodes take to refuse.
 	configs := map[string]node.Config{}
 	c := startDirect(t, 1, func(cfg *node.Config) { configs[cfg.Name] = *cfg })
 	pub := &Publisher{Name: "p", Client: c.Client("p"), History: &c.History}
