@@ -1,4 +1,4 @@
-//go:build long
+//go:build real
 
 package clustertest
 
@@ -18,8 +18,11 @@ import (
 	"github.com/roomlog/roomlog/client"
 )
 
-// released is a commit. Every later version must work with its clients and nodes.
-const released = "f3eda3b"
+// Every later version must work with the clients and nodes of these commits.
+const (
+	firstRelease   = "f3eda3b"
+	dynamicRelease = "3356f98" // the first release with dynamic membership
+)
 
 // buildCommit builds roomlog from a commit in the git history and returns the path of the binary.
 // The version of the binary is the commit. Each is built once.
@@ -62,6 +65,19 @@ var commits = struct {
 	sync.Mutex
 	built map[string]bool
 }{built: map[string]bool{}}
+
+// runBinary runs a command of a roomlog binary against the cluster and returns its JSON output.
+func (p *Processes) runBinary(binary string, args ...string) []byte {
+	p.tb.Helper()
+	cmd := exec.Command(binary, append(args, "--profile", p.Layout().Profile, "-o", "json")...)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		p.tb.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
+	}
+	return out
+}
 
 // releasedClient is two processes of the released binary that use one room. One publishes lines,
 // and the other one reads the room from its start.

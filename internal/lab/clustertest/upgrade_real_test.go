@@ -1,11 +1,13 @@
-//go:build long
+//go:build real
 
 package clustertest
 
 import (
 	"encoding/json"
+	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -14,12 +16,11 @@ import (
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
-// TestLongUpgrade upgrades the nodes of the released version to the current one, one at a time.
+// TestRealUpgrade upgrades the nodes of the released version to the current one, one at a time.
 // Meanwhile clients of both versions publish and read. In each mix of versions, nodes of either
 // version must lead and follow, and the replicas must agree.
-func TestLongUpgrade(t *testing.T) {
-	t.Parallel()
-	old := buildCommit(t, released)
+func TestRealUpgrade(t *testing.T) {
+	old := buildCommit(t, firstRelease)
 	path := filepath.Join(t.TempDir(), "roomlog") // the binary that the nodes run
 	install(t, old, path)
 	p := runProcesses(t, devcluster.Options{Nodes: 3, Partitions: 2}, path)
@@ -33,7 +34,7 @@ func TestLongUpgrade(t *testing.T) {
 		install(t, Binary(t), path)
 		p.must(p.Start(upgraded))
 		p.Ready()
-		p.mixed(nodes[:i+1], nodes[i+1:])
+		p.mixed(firstRelease, nodes[:i+1], nodes[i+1:])
 		for _, leader := range nodes {
 			p.Transfer("lobby", leader)
 			l.flows()
@@ -45,6 +46,7 @@ func TestLongUpgrade(t *testing.T) {
 		l.stream()
 		r.stream(time.Millisecond)
 	}
+	p.manage()
 	p.join("n4")
 	l.flows()
 	r.flows()
@@ -54,26 +56,103 @@ func TestLongUpgrade(t *testing.T) {
 	l.end()
 }
 
-// join lets the members of the cluster change, and adds a node.
-func (p *Processes) join(name string) {
-	p.tb.Helper()
+// TestRealUpgradeDynamic upgrades a cluster with dynamic membership, one node at a time, while clients of both versions
+// publish and read. While the versions are mixed, a controller of each version adds a node of the other version and
+// removes a node.
+func TestRealUpgradeDynamic(t *testing.T) {
+	old, current := buildCommit(t, dynamicRelease), Binary(t)
+	path := filepath.Join(t.TempDir(), "roomlog")
+	install(t, old, path)
+	p := runProcesses(t, devcluster.Options{Nodes: 3, Partitions: 2}, path)
 	p.manage()
+	l := startLoad(p)
+	r := startReleasedClient(p, old, "lobby")
+	r.stream(time.Millisecond)
+	upgrade := func(name string) {
+		p.stopWithin(name)
+		install(t, current, path)
+		p.must(p.Start(name))
+		p.Ready()
+		l.flows()
+		r.flows()
+	}
+
+	upgrade("n1")
+	p.mixed(dynamicRelease, []string{"n1"}, []string{"n2", "n3"})
+	p.controlledBy("n2", "n3")
+	p.join("n4")
+	p.mixed(dynamicRelease, []string{"n1", "n4"}, []string{"n2", "n3"})
+	p.remove(current, "n2")
+
+	p.controlledBy("n1", "n4")
+	install(t, old, path)
+	p.join("n5")
+	p.mixed(dynamicRelease, []string{"n1", "n4"}, []string{"n3", "n5"})
+	p.remove(old, "n3")
+
+	upgrade("n5")
+	p.mixed(dynamicRelease, p.Names(), nil)
+	p.share(3)
+	l.halt()
+	r.rest()
+	r.end()
+	l.end()
+}
+
+// controlledBy makes one of the named nodes lead the control group. A node gives that role up when it is drained.
+func (p *Processes) controlledBy(names ...string) {
+	p.tb.Helper()
+	var st admin.ClusterStatus
+	p.steering(http.MethodGet, "/v1/cluster", &st, func() bool {
+		if slices.Contains(names, st.Control) {
+			return true
+		}
+		operator := p.Operators.Node(st.Control)
+		_ = operator.Do(p.tb.Context(), http.MethodPost, "/v1/node/drain", new(admin.Drained)) // the next status shows the result
+		p.must(operator.Do(p.tb.Context(), http.MethodPost, "/v1/node/undrain", new(admin.Drained)))
+		return false
+	})
+}
+
+// remove removes a node with the command of the given binary, and waits until the node's process has ended.
+func (p *Processes) remove(binary, name string) {
+	p.tb.Helper()
+	p.runBinary(binary, "node", "remove", name, "--yes")
+	p.forget(name)
+}
+
+// forget waits until a removed node has ended, and then deletes its files.
+func (p *Processes) forget(name string) {
+	p.tb.Helper()
+	select {
+	case <-p.Ended(name):
+	case <-time.After(patience):
+		p.tb.Fatalf("%s was removed, but is still running", name)
+	}
+	p.must(p.Layout().Drop(name))
+	p.Operators = slices.DeleteFunc(p.Operators, func(c admin.Client) bool { return c.Node == name })
+	p.share(len(p.Layout().Nodes))
+}
+
+// join adds a node to a cluster with dynamic membership, and waits until it has its replicas. The arguments are
+// passed to serve.
+func (p *Processes) join(name string, args ...string) {
+	p.tb.Helper()
 	p.must(p.Layout().Grow(len(p.Layout().Nodes) + 1))
 	joined := p.Layout().Nodes[len(p.Layout().Nodes)-1]
 	operator := p.Operators[0]
 	operator.Node, operator.Address = name, joined.HTTP
 	p.Operators = append(p.Operators, operator)
-	p.must(p.Start(name))
+	p.must(p.StartWith(name, args...))
 	p.share(len(p.Layout().Nodes))
 }
 
-// TestLongUpgradeFarBehind: a node must catch up with a snapshot from nodes of the other version.
+// TestRealUpgradeFarBehind: a node must catch up with a snapshot from nodes of the other version.
 // First an upgraded node misses more than the nodes of the released version keep, then the other
 // way round.
-func TestLongUpgradeFarBehind(t *testing.T) {
-	t.Parallel()
+func TestRealUpgradeFarBehind(t *testing.T) {
 	const kept = 400 // messages
-	old := buildCommit(t, released)
+	old := buildCommit(t, firstRelease)
 	path := filepath.Join(t.TempDir(), "roomlog")
 	install(t, old, path)
 	p := runProcesses(t, devcluster.Options{Nodes: 3, Partitions: 1, Settings: map[string]string{
@@ -95,7 +174,7 @@ func TestLongUpgradeFarBehind(t *testing.T) {
 	install(t, old, path)
 	p.must(p.Start("n3"))
 	p.Ready()
-	p.mixed([]string{"n1", "n2"}, []string{"n3"})
+	p.mixed(firstRelease, []string{"n1", "n2"}, []string{"n3"})
 
 	pub.Halt()
 	p.must(pub.Wait())
@@ -146,7 +225,7 @@ func install(t *testing.T, binary, path string) {
 
 // mixed fails the test unless the nodes in today run the current version and those in old the
 // released one.
-func (p *Processes) mixed(today, old []string) {
+func (p *Processes) mixed(released string, today, old []string) {
 	p.tb.Helper()
 	version := func(name string) string {
 		var status admin.NodeStatus
@@ -165,11 +244,10 @@ func (p *Processes) mixed(today, old []string) {
 	}
 }
 
-// TestLongUpgradeAndBack rolls a loaded cluster back to the released version. That works until every node has
+// TestRealUpgradeAndBack rolls a loaded cluster back to the released version. That works until every node has
 // run the current one. Afterwards the released version refuses the data, and changes nothing.
-func TestLongUpgradeAndBack(t *testing.T) {
-	t.Parallel()
-	old := buildCommit(t, released)
+func TestRealUpgradeAndBack(t *testing.T) {
+	old := buildCommit(t, firstRelease)
 	path := filepath.Join(t.TempDir(), "roomlog")
 	install(t, old, path)
 	p := runProcesses(t, devcluster.Options{Nodes: 3, Partitions: 2}, path)
@@ -184,9 +262,9 @@ func TestLongUpgradeAndBack(t *testing.T) {
 		}
 	}
 	change(Binary(t), "n1", "n2")
-	p.mixed([]string{"n1", "n2"}, []string{"n3"})
+	p.mixed(firstRelease, []string{"n1", "n2"}, []string{"n3"})
 	change(old, "n2", "n1")
-	p.mixed(nil, []string{"n1", "n2", "n3"})
+	p.mixed(firstRelease, nil, []string{"n1", "n2", "n3"})
 
 	change(Binary(t), "n1", "n2", "n3")
 	n1, _ := p.Layout().Node("n1")
