@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/roomlog/roomlog/internal/lab/chaos"
 	"github.com/roomlog/roomlog/internal/lab/chaos/check"
+	"github.com/roomlog/roomlog/internal/lab/simulator"
 )
 
 // attempts is how many chaos runs with a bug may be needed to find it.
@@ -26,6 +29,31 @@ func (p *patched) tests(ctx context.Context) error {
 		}
 	}
 	return errors.Join(missed...)
+}
+
+// seeds is how many simulations with a bug may be needed to find it.
+const seeds = 60
+
+// simulate runs the simulator with the bug, with one seed after another, until it reports one of the bug's anomalies.
+// The simulator is not told which faults the bug needs.
+func (p *patched) simulate(ctx context.Context) error {
+	binary, err := simulator.Build(ctx, p.dir, p.replace)
+	if err != nil {
+		return err
+	}
+	for seed := uint64(1); seed <= seeds && ctx.Err() == nil; seed++ {
+		result, err := binary.Run(ctx, simulator.Options{Seed: seed, Dir: filepath.Join(p.dir, "run")})
+		if err != nil { // A bug may also crash a node, but the checker is what has to find it.
+			reason, _, _ := strings.Cut(strings.Replace(err.Error(), "\n", " ", 1), "\n")
+			fmt.Printf("%s, seed %d: no verdict: %s\n", p.Name, seed, reason)
+			continue
+		}
+		fmt.Printf("%s, seed %d: %v\n", p.Name, seed, result)
+		if slices.ContainsFunc(p.Finds, func(name check.Name) bool { return result.Verdict.Anomalies[name] > 0 }) {
+			return nil
+		}
+	}
+	return fmt.Errorf("none of %v was found with %d seeds", p.Finds, seeds)
 }
 
 // chaos makes runs with the faults that show the bug: one without the bug, which must find nothing,

@@ -4,9 +4,10 @@
 //
 //	go run ./internal/lab/chaos/controls [-only NAME,NAME] STEP...
 //
-//	check  each patch still applies and compiles
-//	tests  the tests listed for a bug fail with it, with the listed message
-//	chaos  chaos runs find each bug under its proper name, and nothing without a bug
+//	check     each patch still applies and compiles
+//	tests     the tests listed for a bug fail with it, with the listed message
+//	simulate  the simulator finds each bug with its ordinary seeds
+//	chaos     chaos runs find each bug under its proper name, and nothing without a bug
 //
 // It must run in the root of the module.
 package main
@@ -37,14 +38,15 @@ func main() {
 
 // steps are the things that can be done with a built-in bug.
 var steps = map[string]func(*patched, context.Context) error{
-	"check": (*patched).check,
-	"tests": (*patched).tests,
-	"chaos": (*patched).chaos,
+	"check":    (*patched).check,
+	"tests":    (*patched).tests,
+	"simulate": (*patched).simulate,
+	"chaos":    (*patched).chaos,
 }
 
 func run(ctx context.Context, only string, names []string) error {
 	if len(names) == 0 {
-		return errors.New("give at least one step: check, tests, chaos")
+		return errors.New("give at least one step: check, tests, simulate, chaos")
 	}
 	controls, err := chosen(only)
 	if err != nil {

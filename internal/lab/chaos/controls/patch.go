@@ -18,9 +18,10 @@ const folder = "internal/lab/chaos/controls"
 // patched is a copy of the source tree with a control's bug.
 type patched struct {
 	Control
-	dir      string   // for all files that are created
-	overlay  string   // file for the flag -overlay of the go command
-	packages []string // those that the patch changes
+	dir      string            // for all files that are created
+	overlay  string            // file for the flag -overlay of the go command
+	replace  map[string]string // the contents of overlay
+	packages []string          // those that the patch changes
 }
 
 // apply applies a control's patch to copies of the source files in dir.
@@ -36,6 +37,7 @@ func apply(ctx context.Context, c Control, dir string) (*patched, error) {
 	p := &patched{Control: c, dir: dir, overlay: filepath.Join(dir, "overlay.json")}
 	tree := filepath.Join(dir, "tree")
 	overlay := struct{ Replace map[string]string }{map[string]string{}}
+	p.replace = overlay.Replace
 	for _, name := range changedBy(string(text)) {
 		p.packages = append(p.packages, "./"+filepath.Dir(name))
 		overlay.Replace[name] = filepath.Join(tree, name)

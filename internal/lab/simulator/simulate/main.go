@@ -1,0 +1,127 @@
+// Command simulate runs the simulator, with one seed on each CPU at a time. "make simulate" calls it, and docs/TESTING.md
+// explains its output.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/chaos/check"
+	"github.com/roomlog/roomlog/internal/lab/simulator"
+)
+
+func main() {
+	var c campaign
+	flag.Uint64Var(&c.next, "seed", 0, "the first seed (default random)")
+	flag.DurationVar(&c.duration, "for", 0, "keep starting seeds for this long (default one seed if -seed is given, otherwise 1m)")
+	flag.StringVar(&c.out, "out", "out/simulate", "the `directory` for the files of failing seeds")
+	flag.IntVar(&c.parallel, "parallel", runtime.GOMAXPROCS(0), "how many seeds run at a time")
+	flag.Parse()
+	seeded := false
+	flag.Visit(func(f *flag.Flag) { seeded = seeded || f.Name == "seed" })
+	if !seeded {
+		c.next = rand.Uint64N(1e12)
+		if c.duration == 0 {
+			c.duration = time.Minute
+		}
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := c.run(ctx); err != nil {
+		fmt.Fprintln(os.Stderr, "simulate:", err)
+		os.Exit(1)
+	}
+}
+
+// campaign is a series of runs with consecutive seeds.
+type campaign struct {
+	duration time.Duration // 0: a single seed, which is traced and whose files are kept
+	out      string
+	parallel int
+
+	mu           sync.Mutex // guards the fields below, and the output
+	next         uint64
+	seeds        int
+	failed       []uint64
+	faults       int64
+	virtual, cpu time.Duration
+}
+
+func (c *campaign) run(ctx context.Context) error {
+	if c.duration < 0 || c.parallel < 1 {
+		return errors.New("the duration must not be negative, and at least one seed must run at a time")
+	}
+	fmt.Println("Compiling the simulator. The first time, this takes a few minutes.")
+	build, err := os.MkdirTemp("", "roomlog-simulator-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(build)
+	binary, err := simulator.Build(ctx, build, nil)
+	if err != nil {
+		return err
+	}
+	if c.duration == 0 {
+		c.runNext(ctx, binary)
+	}
+	var workers sync.WaitGroup
+	end := time.Now().Add(c.duration)
+	for range c.parallel {
+		workers.Go(func() {
+			for ctx.Err() == nil && time.Now().Before(end) {
+				c.runNext(ctx, binary)
+			}
+		})
+	}
+	workers.Wait()
+	if c.seeds > 1 && c.cpu > 0 {
+		fmt.Printf("%d seeds, %d faults, %.0f cluster minutes. Per CPU minute: %.0f faults, %.1f cluster minutes.\n",
+			c.seeds, c.faults, c.virtual.Minutes(), float64(c.faults)/c.cpu.Minutes(), c.virtual.Minutes()/c.cpu.Minutes())
+	}
+	if len(c.failed) > 0 {
+		return fmt.Errorf("%d of %d seeds failed: %v", len(c.failed), c.seeds, c.failed)
+	}
+	return ctx.Err()
+}
+
+func (c *campaign) runNext(ctx context.Context, binary simulator.Binary) {
+	c.mu.Lock()
+	seed := c.next
+	c.next++
+	c.mu.Unlock()
+	o := simulator.Options{Seed: seed, Dir: filepath.Join(c.out, fmt.Sprint(seed)), Trace: c.duration == 0}
+	result, err := binary.Run(ctx, o)
+	if ctx.Err() != nil {
+		os.RemoveAll(o.Dir)
+		return
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.seeds++
+	if err != nil {
+		fmt.Printf("seed %d: no verdict: %v\n", seed, err)
+	} else {
+		fmt.Printf("seed %d: %v\n", seed, result)
+		c.faults, c.virtual, c.cpu = c.faults+result.Faults, c.virtual+result.Duration, c.cpu+result.CPU
+	}
+	switch {
+	case err != nil || result.Verdict.Outcome != check.Valid:
+		c.failed = append(c.failed, seed)
+		fmt.Printf("  The files of this run are in %s. To repeat it, run:\n    make simulate SEED=%d\n", o.Dir, seed)
+	case o.Trace:
+		fmt.Printf("  The files of this run are in %s.\n", o.Dir)
+	default:
+		os.RemoveAll(o.Dir)
+	}
+}
