@@ -105,7 +105,7 @@ func (j *judge) learn(r *reading) {
 		switch d := r.stages[s] - j.quiet[s]; {
 		case r.counts[s] == 0:
 		case d < 0 || j.quiet[s] == 0:
-			j.quiet[s] += d
+			j.quiet[s] = max(r.stages[s], 1) // 0 would mean that nothing is known
 		default:
 			j.quiet[s] += d / 64
 		}

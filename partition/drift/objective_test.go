@@ -97,6 +97,25 @@ func TestBlameOfANewReplica(t *testing.T) {
 	}
 }
 
+// TestBlameOfAStageThatTookNoTime checks that a usual time of zero counts as learned. Otherwise the first slow message,
+// which is not enough to miss the objective, would become the stage's usual time.
+func TestBlameOfAStageThatTookNoTime(t *testing.T) {
+	j := &judge{objective: DefaultObjective}
+	instant := usual()
+	instant.stages[Append] = 0
+	first := usual().slow(Append, 150*ms)
+	first.late = 1
+	for _, r := range []reading{instant, first} {
+		if v := j.look(&r, began); v != nothing {
+			t.Fatalf("before the slow reading: verdict %v", v)
+		}
+	}
+	r := usual().slow(Receive, 150*ms).slow(Append, 150*ms)
+	if v := j.look(&r, began); v != left || j.cause != "append" {
+		t.Errorf("verdict %v, cause %q, want append", v, j.cause)
+	}
+}
+
 // TestJudge plays sequences of readings. A letter stands for a slow stage, "-" for a usual reading,
 // "." for one without messages, and "~" for one close to the objective. The verdict for each
 // reading is at the same position in says.
