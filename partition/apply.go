@@ -60,11 +60,13 @@ func (a *applier) awaitView(e raftlog.Entry) {
 
 // applyBatch appends the results of the entries to results.
 func (a *applier) applyBatch(entries []raftlog.Entry, results []any) []any {
+	for range entries {
+		a.p.slow(drift.Apply) // The hook may sleep, so it runs without the lock.
+	}
 	a.p.mu.Lock()
 	defer a.p.mu.Unlock()
 	batch := a.p.drift.Begin()
 	for _, e := range entries {
-		a.p.slow(drift.Apply)
 		if a.p.mu.failed != nil {
 			results = append(results, a.p.mu.failed)
 			continue
