@@ -7,14 +7,16 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/internal/node"
 	"github.com/roomlog/roomlog/partition/drift"
 )
 
 // TestReadyMeansLevel: a node that restarts is ready when it has caught up with the leader, not
 // when it has applied the first entries that it received.
-func TestReadyMeansLevel(t *testing.T) {
-	t.Parallel()
+func TestReadyMeansLevel(t *testing.T) { simtest.Run(t, testReadyMeansLevel) }
+
+func testReadyMeansLevel(t *testing.T) {
 	var writes atomic.Int32 // number of writes before n3's log blocks; below 0: no limit
 	writes.Store(-1)
 	held, released := make(chan struct{}), make(chan struct{})
@@ -47,9 +49,6 @@ func TestReadyMeansLevel(t *testing.T) {
 		return st.Applied > 0 && st.Applied == st.Commit
 	})
 	c.Until("n3 says that it is catching up", func() bool {
-		if follows := n3.Partitions()[0].Leader; follows != "" {
-			c.HandOver(0, follows) // n3 does not hear of another leader now
-		}
 		err := n3.Ready()
 		if err == nil {
 			t.Fatalf("n3 has applied %d entries, still lags, and is ready", n3.Partitions()[0].Applied)

@@ -10,20 +10,24 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/internal/node"
 	"github.com/roomlog/roomlog/partition/drift"
 	"github.com/roomlog/roomlog/raftlog/vfs"
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
-// The delays are far longer than those of a busy machine, and longer than the drift objective of
-// these tests. But a write with two syncs still does not count as a stall, which would redirect
-// readers, and a slow follower does not cost the leader its leadership.
+// The delay is longer than the drift objective of these tests. But a write with two syncs still does not count as a
+// stall, which would redirect readers, and a slow follower does not cost the leader its leadership.
 const (
 	slowDelay     = 400 * time.Millisecond
 	slowObjective = 250 * time.Millisecond
 	slowHeartbeat = 2 * time.Second
 )
+
+// slowNoticed is how long a node may take to name the slow stage. It judges its objective once a second, and the first
+// slow messages take a second or two to arrive.
+const slowNoticed = 3*time.Second + prompt
 
 // slowness slows down one stage at a time.
 type slowness struct {
@@ -46,43 +50,16 @@ func (s *slowness) edit(cfg *node.Config) {
 	if len(cfg.Members) > 1 {
 		cfg.Heartbeat = slowHeartbeat
 	}
-	cfg.FlushSpacing = -1 // the machine may be busy with other tests
 	cfg.Slow = func(_ int, stage drift.Stage) {
 		if slow := s.slow.Load(); slow != nil && *slow == name && int64(stage) == s.stage.Load() {
-			<-time.After(slowDelay)
+			time.Sleep(slowDelay)
 		}
 	}
-	cfg.FS = slowFS{vfs.OS, func() {
+	cfg.FS = syncHookFS{FS: vfs.OS, sync: func() {
 		if disks := s.disks.Load(); disks != nil && slices.Contains(*disks, name) {
-			<-time.After(slowDelay)
+			time.Sleep(slowDelay)
 		}
 	}}
-}
-
-// slowFS calls slow before each sync of a file.
-type slowFS struct {
-	vfs.FS
-	slow func()
-}
-
-func (f slowFS) Open(name string) (vfs.File, error) {
-	file, err := f.FS.Open(name)
-	return slowFile{file, f.slow}, err
-}
-
-func (f slowFS) Create(name string) (vfs.File, error) {
-	file, err := f.FS.Create(name)
-	return slowFile{file, f.slow}, err
-}
-
-type slowFile struct {
-	vfs.File
-	slow func()
-}
-
-func (f slowFile) Sync() error {
-	f.slow()
-	return f.File.Sync()
 }
 
 // driftLog collects the causes of drift that nodes log.
@@ -123,21 +100,11 @@ func (h *driftLogOf) Handle(ctx context.Context, r slog.Record) error {
 	return nil
 }
 
-// forget removes all collected causes.
-func (l *driftLog) forget() {
+// named returns the causes that a node has logged, separated by spaces.
+func (l *driftLog) named(node string) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	clear(l.causes)
-}
-
-// namedLast returns the newest cause. Earlier ones may come from a busy machine.
-func (l *driftLog) namedLast(node string) string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if all := l.causes[node]; len(all) > 0 {
-		return all[len(all)-1]
-	}
-	return ""
+	return strings.Join(l.causes[node], " ")
 }
 
 // TestSlowStage slows down one stage of a room's messages. The leader must name this stage in its
@@ -145,58 +112,49 @@ func (l *driftLog) namedLast(node string) string {
 func TestSlowStage(t *testing.T) {
 	t.Parallel()
 	for stage := range drift.Stages {
-		t.Run(stage.String(), func(t *testing.T) {
-			t.Parallel()
-			nodes := 1
-			if stage == drift.Commit {
-				nodes = 3
-			}
-			slow := &slowness{}
-			c := slow.start(t, nodes)
-			leader := c.Leader("lobby")
-			p := &Publisher{Name: "p", Client: c.Client("p"), History: &c.History, Size: 200}
-			c.must(p.Send("lobby", 0))
-			c.must(p.Wait())
-			c.listen(leader, "lobby", 1)
-			p.Stream(5*time.Millisecond, "lobby")
-			defer p.Halt()
-			status := func() admin.PartitionDrift {
-				c.HandOver(0, leader) // a busy machine may have unseated it
-				return c.Node(leader).Drift(10).Partitions[0]
-			}
-			// A busy machine may have been slow by itself before.
-			c.Until("the objective was judged and is kept", func() bool { return status().MessagesPerS > 0 && status().InObjective })
-			slow.log.forget()
+		simtest.Subtest(t, stage.String(), func(t *testing.T) { testSlowStage(t, stage) })
+	}
+}
 
-			switch stage {
-			case drift.Append:
-				slow.disks.Store(&[]string{leader})
-			case drift.Commit:
-				others := slices.DeleteFunc(slices.Clone(c.Names()), func(n string) bool { return n == leader })
-				slow.disks.Store(&others)
-			case drift.Write:
-				c.readSlowly(leader, "lobby")
-			default:
-				slow.slow.Store(&leader)
-				slow.stage.Store(int64(stage))
-			}
-			slowed := time.Now()
-			c.Until("the cause is named", func() bool {
-				if stage == drift.Write && time.Since(slowed) > 10*time.Second { // a reader that receives nothing stops counting after a while
-					c.readSlowly(leader, "lobby")
-					slowed = time.Now()
-				}
-				return !status().InObjective && status().Cause == stage.String()
-			})
-			c.Until("the log names it", func() bool { status(); return slow.log.namedLast(leader) == stage.String() })
-			if stage != drift.Write {
-				return
-			}
-			cursors := c.Node(leader).Drift(1).Cursors
-			if len(cursors) != 1 || cursors[0].Room != "lobby" || cursors[0].AgeMs < 1000 || cursors[0].Behind < 50 || !strings.HasPrefix(cursors[0].Client, "127.0.0.1:") {
-				t.Errorf("the slowest cursor is %+v", cursors)
-			}
-		})
+func testSlowStage(t *testing.T, stage drift.Stage) {
+	nodes := 1
+	if stage == drift.Commit {
+		nodes = 3
+	}
+	slow := &slowness{}
+	c := slow.start(t, nodes)
+	leader := c.Leader("lobby")
+	p := &Publisher{Name: "p", Client: c.Client("p"), History: &c.History, Size: 200}
+	c.must(p.Send("lobby", 0))
+	c.must(p.Wait())
+	c.listen(leader, "lobby")
+	p.Stream(5*time.Millisecond, "lobby")
+	defer p.Halt()
+	status := func() admin.PartitionDrift { return c.Node(leader).Drift(10).Partitions[0] }
+	c.Until("the objective was judged and is kept", func() bool { return status().MessagesPerS > 0 && status().InObjective })
+
+	switch stage {
+	case drift.Append:
+		slow.disks.Store(&[]string{leader})
+	case drift.Commit:
+		others := slices.DeleteFunc(slices.Clone(c.Names()), func(n string) bool { return n == leader })
+		slow.disks.Store(&others)
+	case drift.Write:
+		c.readSlowly(leader, "lobby")
+	default:
+		slow.slow.Store(&leader)
+		slow.stage.Store(int64(stage))
+	}
+	c.Within(slowNoticed, "the cause is named", func() bool { return !status().InObjective && status().Cause == stage.String() })
+	if got := slow.log.named(leader); got != stage.String() {
+		t.Errorf("the log names the causes %q, want only %q", got, stage)
+	}
+	if stage != drift.Write {
+		return
+	}
+	cursors := c.Node(leader).Drift(1).Cursors
+	if len(cursors) != 1 || cursors[0].Room != "lobby" || cursors[0].AgeMs < 1000 || cursors[0].Behind < 50 || !strings.HasPrefix(cursors[0].Client, "127.0.0.1:") {
+		t.Errorf("the slowest cursor is %+v", cursors)
 	}
 }
 
@@ -208,41 +166,40 @@ func TestSlowForAFollower(t *testing.T) {
 		{"its disk", "append", ""},
 		{"the leader's disk", "leader", "append"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			slow := &slowness{}
-			c := slow.start(t, 3)
-			leader := c.Leader("lobby")
-			follower := c.Names()[0]
-			if follower == leader {
-				follower = c.Names()[1]
-			}
-			p := &Publisher{Name: "p", Client: c.Client("p"), History: &c.History, Size: 200}
-			c.must(p.Send("lobby", 0))
-			c.must(p.Wait())
-			c.listen(follower, "lobby", 1)
-			p.Stream(5*time.Millisecond, "lobby")
-			defer p.Halt()
-			drift := func(node string) admin.PartitionDrift {
-				c.HandOver(0, leader) // a busy machine may have unseated it
-				return c.Node(node).Drift(10).Partitions[0]
-			}
-			c.Until("the objective was judged and is kept", func() bool {
-				return drift(follower).DeliveriesPerS > 0 && drift(follower).InObjective && drift(leader).InObjective
-			})
-			slow.log.forget()
-			slow.disks.Store(&[]string{follower})
-			if tt.cause == "leader" {
-				slow.disks.Store(&[]string{leader})
-			}
-			c.Until("the follower names the cause", func() bool { return !drift(follower).InObjective && drift(follower).Cause == tt.cause })
-			c.Until("its log names it", func() bool { drift(follower); return slow.log.namedLast(follower) == tt.cause })
-			if metrics := c.get(follower, "/metrics"); !strings.Contains(metrics, `roomlog_partition_in_objective{partition="0"} 0`) {
-				t.Errorf("the metrics lack the cause:\n%s", metrics)
-			}
-			c.Until("the leader names its", func() bool { return drift(leader).Cause == tt.leaderNames })
-		})
+		simtest.Subtest(t, tt.name, func(t *testing.T) { testSlowForAFollower(t, tt.cause, tt.leaderNames) })
 	}
+}
+
+func testSlowForAFollower(t *testing.T, cause, leaderNames string) {
+	slow := &slowness{}
+	c := slow.start(t, 3)
+	leader := c.Leader("lobby")
+	follower := c.Names()[0]
+	if follower == leader {
+		follower = c.Names()[1]
+	}
+	p := &Publisher{Name: "p", Client: c.Client("p"), History: &c.History, Size: 200}
+	c.must(p.Send("lobby", 0))
+	c.must(p.Wait())
+	c.listen(follower, "lobby")
+	p.Stream(5*time.Millisecond, "lobby")
+	defer p.Halt()
+	drift := func(node string) admin.PartitionDrift { return c.Node(node).Drift(10).Partitions[0] }
+	c.Until("the objective was judged and is kept", func() bool {
+		return drift(follower).DeliveriesPerS > 0 && drift(follower).InObjective && drift(leader).InObjective
+	})
+	slow.disks.Store(&[]string{follower})
+	if cause == "leader" {
+		slow.disks.Store(&[]string{leader})
+	}
+	c.Within(slowNoticed, "the follower names the cause", func() bool { return !drift(follower).InObjective && drift(follower).Cause == cause })
+	if got := slow.log.named(follower); got != cause {
+		t.Errorf("the follower's log names the causes %q, want only %q", got, cause)
+	}
+	if metrics := c.get(follower, "/metrics"); !strings.Contains(metrics, `roomlog_partition_in_objective{partition="0"} 0`) {
+		t.Errorf("the metrics lack the cause:\n%s", metrics)
+	}
+	c.Within(slowNoticed, "the leader names its cause", func() bool { return drift(leader).Cause == leaderNames })
 }
 
 // readSlowly subscribes to a room at a node, from now on, and reads nothing.

@@ -18,6 +18,7 @@ import (
 	tracepb "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/internal/node"
 	"github.com/roomlog/roomlog/internal/tracing"
 )
@@ -39,12 +40,15 @@ type collected struct {
 	seq               int64
 }
 
+// exportDelay is the longest time until a span reaches the collector. A node collects spans for a second.
+const exportDelay = time.Second + 2*prompt
+
 // stages are the names of the spans, in the order in which they begin.
 var stages = []string{"publish", "receive", "propose", "append", "commit", "apply", "write"}
 
 func newCollector(t *testing.T) *collector {
 	c := &collector{}
-	c.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	c.Server = simtest.HTTPServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		var data tracepb.TracesData
 		if err != nil || r.URL.Path != "/v1/traces" || r.Header.Get("Content-Type") != "application/x-protobuf" || proto.Unmarshal(body, &data) != nil {
@@ -67,7 +71,6 @@ func newCollector(t *testing.T) *collector {
 			}
 		}
 	}))
-	t.Cleanup(c.Close)
 	return c
 }
 
@@ -96,11 +99,15 @@ func (c *collector) of(room string, seq int64) (spans []collected) {
 }
 
 // TestTracing: a message leaves one trace, to which each node adds the stages that it has seen.
-func TestTracing(t *testing.T) {
-	t.Parallel()
+func TestTracing(t *testing.T) { simtest.Run(t, testTracing) }
+
+func testTracing(t *testing.T) {
 	const room, payload = "général/🙂", "a secret"
 	to := newCollector(t)
-	c := Start(t, 3, 1, func(cfg *node.Config) { cfg.Tracing = tracing.Config{Endpoint: to.URL, Every: 1} })
+	c := Start(t, 3, 1, func(cfg *node.Config) {
+		cfg.Tracing = tracing.Config{Endpoint: to.URL, Every: 1}
+		takeTime(cfg) // so that the spans have a length
+	})
 	p := c.Client("p")
 	publish := func() {
 		t.Helper()
@@ -109,23 +116,15 @@ func TestTracing(t *testing.T) {
 	}
 	publish()
 	for _, name := range c.Names() {
-		c.listen(name, room, 1)
+		c.listen(name, room)
 	}
-	// A reader that was redirected gets a message as history, without a span. So any later message will do.
-	var spans []collected
-	last, next := int64(1), time.Now()
-	c.Until("all spans of a message are there", func() bool {
-		if !time.Now().Before(next) {
-			publish()
-			last, next = last+1, time.Now().Add(5*time.Second)
-		}
-		for seq := last; seq > 1; seq-- {
-			if spans = to.of(room, seq); len(spans) >= 7+3+3 {
-				return true
-			}
-		}
-		return false
-	})
+	time.Sleep(time.Second)
+	publish()
+	time.Sleep(exportDelay)
+	spans := to.of(room, 2)
+	if len(spans) != 7+3+3 {
+		t.Fatalf("the message has %d spans, want 7 from the leader and 3 from each follower: %+v", len(spans), spans)
+	}
 	root := spans[slices.IndexFunc(spans, func(s collected) bool { return s.name == "publish" })]
 	leader := root.node
 	want := map[string]string{leader: strings.Join(stages, " ")}
@@ -148,7 +147,7 @@ func TestTracing(t *testing.T) {
 			if s.began < end || s.ended < s.began {
 				t.Errorf("%s: %s begins %d ns before the end of the stage before it, and takes %d ns", name, s.name, end-s.began, s.ended-s.began)
 			}
-			if away := time.Duration(s.began - root.began).Abs(); away > patience {
+			if away := time.Duration(s.began - root.began).Abs(); away > 10*time.Millisecond {
 				t.Errorf("%s: %s begins %v from the publish", name, s.name, away)
 			}
 			if s.id != root.id {
@@ -170,8 +169,9 @@ func TestTracing(t *testing.T) {
 }
 
 // TestTracingIsTurnedOff: a node can begin and cease to trace while it runs.
-func TestTracingIsTurnedOff(t *testing.T) {
-	t.Parallel()
+func TestTracingIsTurnedOff(t *testing.T) { simtest.Run(t, testTracingIsTurnedOff) }
+
+func testTracingIsTurnedOff(t *testing.T) {
 	to := newCollector(t)
 	var cfg node.Config
 	c := Start(t, 1, 1, func(c *node.Config) { cfg = *c })
@@ -185,7 +185,7 @@ func TestTracingIsTurnedOff(t *testing.T) {
 		_, err := p.Publish(t.Context(), "lobby", nil)
 		c.must(err)
 		if on {
-			c.Until("the message is traced", func() bool { return len(to.of("lobby", int64(seq+1))) == 6 })
+			c.Within(exportDelay, "the message is traced", func() bool { return len(to.of("lobby", int64(seq+1))) == 6 })
 		}
 	}
 	if off := slices.Concat(to.of("lobby", 1), to.of("lobby", 3)); len(off) > 0 {
@@ -198,22 +198,23 @@ func TestTracingIsTurnedOff(t *testing.T) {
 }
 
 // TestTracingWithoutCollector: publishes and readers do not notice that the collectors are down or hang.
-func TestTracingWithoutCollector(t *testing.T) {
-	t.Parallel()
+func TestTracingWithoutCollector(t *testing.T) { simtest.Run(t, testTracingWithoutCollector) }
+
+func testTracingWithoutCollector(t *testing.T) {
 	stopped := make(chan struct{})
-	hanging := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-stopped }))
-	gone := httptest.NewServer(nil)
-	gone.Close()
-	t.Cleanup(func() { close(stopped); hanging.Close() }) // after the nodes have stopped
-	at := map[string]string{"n1": hanging.URL, "n2": gone.URL, "n3": hanging.URL}
+	hanging := simtest.HTTPServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-stopped }))
+	t.Cleanup(func() { close(stopped) }) // after the nodes have stopped, and before the server closes
+	at := map[string]string{"n1": hanging.URL, "n2": "http://" + freeAddr(t), "n3": hanging.URL}
 	c := Start(t, 3, 1, func(cfg *node.Config) { cfg.Tracing = tracing.Config{Endpoint: at[cfg.Name], Every: 1} })
 	p := &Publisher{Name: "p", Client: c.Client("p"), History: &c.History}
+	began := time.Now()
 	for i := range 3000 { // more than a node keeps for its collector
 		c.must(p.Send(fmt.Sprint("room-", i), 10)) // in each room a message is traced
 	}
 	c.must(p.Wait())
+	checkDuration(t, "publishing", time.Since(began), 0, 500*time.Millisecond)
 	for _, name := range c.Names() {
-		c.listen(name, "room-2999", 1)
+		c.listen(name, "room-2999")
 		c.Until(name+" has dropped spans", func() bool {
 			return strings.Contains(c.get(name, "/metrics"), `roomlog_trace_spans_total{outcome="dropped"} `)
 		})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
@@ -11,7 +12,9 @@ import (
 // whatever state they are. The server must free their places. Most places are taken in this test,
 // so that 50 rounds are enough. Some are left, as the server may notice a little later that a stream
 // was left.
-func TestStreamsAreFreed(t *testing.T) {
+func TestStreamsAreFreed(t *testing.T) { simtest.Run(t, testStreamsAreFreed) }
+
+func testStreamsAreFreed(t *testing.T) {
 	c := Start(t, 1, 1, nil)
 	r := c.DialRaw("n1")
 	var held []*RawStream

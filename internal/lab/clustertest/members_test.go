@@ -1,5 +1,3 @@
-//go:build long
-
 package clustertest
 
 import (
@@ -26,11 +24,11 @@ func (c *Cluster) memberNow(name string) admin.MemberStatus {
 	return all[slices.IndexFunc(all, func(m admin.MemberStatus) bool { return m.Node == name })]
 }
 
-// TestLongUnmountedDisk starts n2 without its disk while n3 is down. Both are needed: n2 may not join with an
+// TestUnmountedDisk starts n2 without its disk while n3 is down. Both are needed: n2 may not join with an
 // empty directory until n3 is back.
-func TestLongUnmountedDisk(t *testing.T) { simtest.Run(t, testLongUnmountedDisk) }
+func TestUnmountedDisk(t *testing.T) { simtest.Run(t, testUnmountedDisk) }
 
-func testLongUnmountedDisk(t *testing.T) {
+func testUnmountedDisk(t *testing.T) {
 	c := grown(t, 3, 1, nil)
 	c.Join("n4")
 	c.Join("n5")
@@ -54,11 +52,11 @@ func testLongUnmountedDisk(t *testing.T) {
 	c.settle(5)
 }
 
-// TestLongClientAfterRecover founds a cluster anew from one node. Its partitions go on in lower terms than the
+// TestClientAfterRecover founds a cluster anew from one node. Its partitions go on in lower terms than the
 // clients know, who must publish again all the same.
-func TestLongClientAfterRecover(t *testing.T) { simtest.Run(t, testLongClientAfterRecover) }
+func TestClientAfterRecover(t *testing.T) { simtest.Run(t, testClientAfterRecover) }
 
-func testLongClientAfterRecover(t *testing.T) {
+func testClientAfterRecover(t *testing.T) {
 	c := grown(t, 3, 1, nil)
 	connected := c.Client("")
 	publish := func() error {
@@ -92,10 +90,10 @@ func testLongClientAfterRecover(t *testing.T) {
 	}
 }
 
-// TestLongNewPeerAddress starts a node at another address.
-func TestLongNewPeerAddress(t *testing.T) { simtest.Run(t, testLongNewPeerAddress) }
+// TestNewPeerAddress starts a node at another address.
+func TestNewPeerAddress(t *testing.T) { simtest.Run(t, testNewPeerAddress) }
 
-func testLongNewPeerAddress(t *testing.T) {
+func testNewPeerAddress(t *testing.T) {
 	c := grown(t, 3, 1, func(cfg *node.Config) { cfg.Reach = nil })
 	c.Until("the state has the nodes' own addresses", func() bool {
 		return !slices.ContainsFunc(c.names, func(name string) bool { return c.memberNow(name).Peer != c.members[name].peer })
@@ -111,10 +109,10 @@ func testLongNewPeerAddress(t *testing.T) {
 	c.settle(3)
 }
 
-// TestLongNewNetwork starts all nodes at other addresses, which only their configurations know.
-func TestLongNewNetwork(t *testing.T) { simtest.Run(t, testLongNewNetwork) }
+// TestNewNetwork starts all nodes at other addresses, which only their configurations know.
+func TestNewNetwork(t *testing.T) { simtest.Run(t, testNewNetwork) }
 
-func testLongNewNetwork(t *testing.T) {
+func testNewNetwork(t *testing.T) {
 	var c *Cluster
 	c = grown(t, 3, 1, func(cfg *node.Config) {
 		if cfg.Reach = nil; c != nil {
@@ -136,10 +134,11 @@ func testLongNewNetwork(t *testing.T) {
 	c.settle(3)
 }
 
-// TestLongCopyServesNobody subscribes at a node that is just getting a replica. Who wants only new messages must
+// TestCopyServesNobody subscribes at a node that is just getting a replica. Who wants only new messages must
 // not get old ones.
-func TestLongCopyServesNobody(t *testing.T) {
-	t.Parallel()
+func TestCopyServesNobody(t *testing.T) { simtest.Run(t, testCopyServesNobody) }
+
+func testCopyServesNobody(t *testing.T) {
 	addrs := map[string]string{}
 	c := Start(t, 3, 4, withWeb(t, addrs, func(cfg *node.Config) {
 		if cfg.Name == "n4" {
@@ -182,11 +181,11 @@ func TestLongCopyServesNobody(t *testing.T) {
 	})
 }
 
-// TestLongRelayedReadersAreSeen reads a room in a browser on a node without a replica of it. Every node's status page
+// TestRelayedReadersAreSeen reads a room in a browser on a node without a replica of it. Every node's status page
 // counts that reader, and how late its messages are.
-func TestLongRelayedReadersAreSeen(t *testing.T) { simtest.Run(t, testLongRelayedReadersAreSeen) }
+func TestRelayedReadersAreSeen(t *testing.T) { simtest.Run(t, testRelayedReadersAreSeen) }
 
-func testLongRelayedReadersAreSeen(t *testing.T) {
+func testRelayedReadersAreSeen(t *testing.T) {
 	addrs := map[string]string{}
 	c := grown(t, 3, 1, withWeb(t, addrs, nil))
 	c.change(admin.Change{Do: admin.ChangeSet, Copies: new(1)})
@@ -212,12 +211,10 @@ func testLongRelayedReadersAreSeen(t *testing.T) {
 	})
 }
 
-// TestLongStatusNamesDeadPartitions kills the only node of some partitions.
-func TestLongStatusNamesDeadPartitions(t *testing.T) {
-	simtest.Run(t, testLongStatusNamesDeadPartitions)
-}
+// TestStatusNamesDeadPartitions kills the only node of some partitions.
+func TestStatusNamesDeadPartitions(t *testing.T) { simtest.Run(t, testStatusNamesDeadPartitions) }
 
-func testLongStatusNamesDeadPartitions(t *testing.T) {
+func testStatusNamesDeadPartitions(t *testing.T) {
 	c := grown(t, 3, 4, nil)
 	c.change(admin.Change{Do: admin.ChangeSet, Copies: new(1)})
 	c.Until("each partition is on one node", func() bool {
@@ -238,37 +235,29 @@ func testLongStatusNamesDeadPartitions(t *testing.T) {
 	})
 }
 
-// TestLongDownForAMoment: an operator cannot give up the data of a node that may only have stood still.
-func TestLongDownForAMoment(t *testing.T) {
+// TestDownForAMoment: an operator cannot give up the data of a node that may only have stood still.
+func TestDownForAMoment(t *testing.T) {
 	t.Parallel()
 	for _, do := range []string{admin.ChangeReplace, admin.ChangeLost} {
-		t.Run(do, func(t *testing.T) {
+		simtest.Subtest(t, do, func(t *testing.T) {
 			c := grown(t, 3, 1, nil)
 			c.Join("n4")
 			c.settle(4)
 			died := time.Now()
 			c.Kill("n4")
-			c.steerer(do+" n4", func(n *node.Node) error {
-				_, err := n.Change(t.Context(), admin.Change{Do: do, Node: "n4"})
-				if err != nil && !slices.ContainsFunc(c.status().Members, func(m admin.MemberStatus) bool { return m.Node == "n4" }) {
-					return nil // an earlier answer was lost
-				}
-				return err
-			})
-			if took := time.Since(died); took < 5*time.Second {
-				t.Errorf("the data is given up after %v", took)
-			}
+			c.change(admin.Change{Do: do, Node: "n4"})
+			checkDuration(t, "giving up the data", time.Since(died), 5*time.Second, 5100*time.Millisecond)
 		})
 	}
 }
 
-// TestLongGraceGoesOn kills a node, and then gives the control group another leader. The grace time counts from
+// TestGraceGoesOn kills a node, and then gives the control group another leader. The grace time counts from
 // the death all the same. Before that, nobody can give up the data of the running node.
-func TestLongGraceGoesOn(t *testing.T) { simtest.Run(t, testLongGraceGoesOn) }
+func TestGraceGoesOn(t *testing.T) { simtest.Run(t, testGraceGoesOn) }
 
-func testLongGraceGoesOn(t *testing.T) {
+func testGraceGoesOn(t *testing.T) {
 	c := grown(t, 5, 2, nil)
-	const grace = 45 * time.Second
+	const grace = 15 * time.Second
 	c.change(admin.Change{Do: admin.ChangeSet, Grace: new(grace)})
 	steers := c.status().Control
 	dies := "n1"
@@ -276,27 +265,19 @@ func testLongGraceGoesOn(t *testing.T) {
 		dies = "n2"
 	}
 	for _, do := range []string{admin.ChangeReplace, admin.ChangeLost} {
-		var err error
-		c.Until("an answer", func() bool {
-			_, err = c.Node(c.status().Control).Change(t.Context(), admin.Change{Do: do, Node: dies})
-			var elsewhere *admin.NotLeaderError
-			return !errors.As(err, &elsewhere)
-		})
+		_, err := c.Node(steers).Change(t.Context(), admin.Change{Do: do, Node: dies})
 		if !errors.Is(err, admin.ErrConflict) || !strings.Contains(err.Error(), "is running") {
 			t.Errorf("%s of a running node: %v", do, err)
 		}
 	}
 	died := time.Now()
 	c.Kill(dies)
-	time.Sleep(25 * time.Second)
+	time.Sleep(8 * time.Second)
 	steers = c.status().Control
-	stopped := time.Now()
 	c.Stop(steers)
 	c.status() // another node leads the control group now
 	c.Run(steers)
 	c.Until("the node is lost", func() bool { return c.memberNow(dies).State == "lost" })
-	late := time.Since(stopped) >= grace && c.status().Control != steers // one that has just started knows of no death
-	if took := time.Since(died); took < grace || late {
-		t.Errorf("%s is lost after %v, want %v", dies, took, grace)
-	}
+	// A node counts as down after half a second of silence, and the controller runs once a second.
+	checkDuration(t, "declaring the node lost", time.Since(died), grace, grace+2*time.Second)
 }
