@@ -37,9 +37,6 @@ func TestLongEverySyncIsNeeded(t *testing.T) {
 	}
 	harmed := map[string]bool{}
 	for _, kind := range slices.Sorted(maps.Keys(purposes)) {
-		if underRace && harmed[lines[kind]] {
-			continue
-		}
 		var harm error
 		tried := 0
 		for _, r := range all {
@@ -81,10 +78,7 @@ func TestLongCrashAgain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, r := range all[len(crashScripts):] {
-		if underRace && i%4 > 0 {
-			continue
-		}
+	for _, r := range all[len(crashScripts):] {
 		if err := r.crashes(crashfs.Explore{Exhaustive: 3, Samples: 2 * thorough}, func(*run, string) {}); err != nil {
 			t.Fatalf("after a recovery with the operations\n%s\n%v", strings.Join(r.disk.Trace()[r.from:], "\n"), err)
 		}

@@ -29,10 +29,6 @@ var thorough = func() int {
 	return 1
 }()
 
-// underRace is set under the race detector, which makes everything ten times slower. The tests then
-// try less: they use one goroutine, so there are hardly any races to find.
-var underRace bool
-
 var crashScripts = map[string]string{
 	"append and roll": `
 		open

@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/roomlog/roomlog/internal/lab/crashfs"
 	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
@@ -103,7 +104,7 @@ type rig struct {
 // newRig opens an empty log whose segments hold three pages of records.
 func newRig(t testing.TB) *rig {
 	t.Helper()
-	fs := &hooked{FS: vfs.OS}
+	fs := &hooked{FS: crashfs.NoSync}
 	r := &rig{t: t, fs: fs, opt: Options{FS: fs, Dir: filepath.Join(t.TempDir(), "log"), Group: 3, SegmentBytes: 16 << 10, FillBelow: 3000}}
 	r.open()
 	t.Cleanup(func() { r.Log.Abandon() })

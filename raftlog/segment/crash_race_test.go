@@ -1,5 +1,0 @@
-//go:build race
-
-package segment_test
-
-func init() { underRace = true }
