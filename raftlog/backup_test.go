@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // backup makes a backup of a node's replica, and returns how many bytes were sent.
@@ -73,8 +75,9 @@ func (c *cluster) keepsOld(d BackupDir, from string) {
 }
 
 // TestBackup makes a backup again and again, while the log grows and is trimmed, and founds the group anew from it.
-func TestBackup(t *testing.T) {
-	t.Parallel()
+func TestBackup(t *testing.T) { simtest.Run(t, testBackup) }
+
+func testBackup(t *testing.T) {
 	c := newSmallCluster(t, 3)
 	d := BackupDir{Dir: filepath.Join(t.TempDir(), "backup"), Group: 7, segmentBytes: smallSegment}
 	c.publish("a")
@@ -131,7 +134,8 @@ func TestBackup(t *testing.T) {
 	for _, name := range c.names {
 		c.kill(name)
 	}
-	stable := openTestStable(t, d.Dir+"-stable.db")
+	c.nodes["n1"].dir = d.Dir
+	stable := c.nodes["n1"].openTestStable(t)
 	if err := d.Settle(stable); err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +145,6 @@ func TestBackup(t *testing.T) {
 	if err := stable.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c.nodes["n1"].dir = d.Dir
 	c.change = func(cfg *Config) { cfg.Voters = nil }
 	c.open("n1")
 	if got := fmt.Sprint(c.agree("g")); got != want {
@@ -151,8 +154,9 @@ func TestBackup(t *testing.T) {
 }
 
 // TestBackupWhileSnapshotsGo: a copy may take hours, and the snapshots that there were at its beginning be gone.
-func TestBackupWhileSnapshotsGo(t *testing.T) {
-	t.Parallel()
+func TestBackupWhileSnapshotsGo(t *testing.T) { simtest.Run(t, testBackupWhileSnapshotsGo) }
+
+func testBackupWhileSnapshotsGo(t *testing.T) {
 	c := newSmallCluster(t, 1)
 	c.publish("a")
 	older := c.saveAll()

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // answers records the answers to heartbeats.
@@ -125,8 +127,9 @@ func TestLateHeartbeatsHurry(t *testing.T) {
 
 // TestConfirmHurries checks that a caller who waits for the answers of a majority does not have to
 // wait for the next regular heartbeat.
-func TestConfirmHurries(t *testing.T) {
-	t.Parallel()
+func TestConfirmHurries(t *testing.T) { simtest.Run(t, testConfirmHurries) }
+
+func testConfirmHurries(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	var hurried, hurries atomic.Int32
 	c.change = func(cfg *Config) {
@@ -158,10 +161,10 @@ func TestConfirmHurries(t *testing.T) {
 
 // TestSlowFollowersKeepTheirLeader checks that the leader stays when the followers' disks take
 // longer than a lease. Proposals wait meanwhile.
-func TestSlowFollowersKeepTheirLeader(t *testing.T) {
-	t.Parallel()
+func TestSlowFollowersKeepTheirLeader(t *testing.T) { simtest.Run(t, testSlowFollowersKeepTheirLeader) }
+
+func testSlowFollowersKeepTheirLeader(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
-	c.heartbeat = 10 * testHeartbeat // a busy machine must not unseat the leader either
 	var disks gate
 	var beats atomic.Int32 // answered while the disks are blocked
 	c.change = func(cfg *Config) {

@@ -2,7 +2,6 @@ package raftlog
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -14,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // watchedLog calls storing before it stores entries.
@@ -49,8 +50,9 @@ func (l shutLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.
 // TestOnlyWhatArrivedCounts checks that raft counts only entries that a follower has received. Raft
 // sends a follower everything that it lacks in one request, which arrives in parts. Here the
 // connection is cut after the first part.
-func TestOnlyWhatArrivedCounts(t *testing.T) {
-	t.Parallel()
+func TestOnlyWhatArrivedCounts(t *testing.T) { simtest.Run(t, testOnlyWhatArrivedCounts) }
+
+func testOnlyWhatArrivedCounts(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	c.heartbeat = ruledHeartbeat
 	c.check = func(e Entry) error {
@@ -105,12 +107,8 @@ func TestOnlyWhatArrivedCounts(t *testing.T) {
 	c.await("the leader to have them", func() bool { return leader.group.Status().Last >= before.Last+5 })
 	storeFirst()
 	c.await("the way to be cut", shut.Load)
-	// On a busy machine a new term may begin, which does not commit entries of an old one yet.
-	c.await("the second one to be committed", func() bool {
-		return leader.machine.has("2"+large) || leader.group.Status().Term != before.Term
-	})
-	// A leader that has lost its lead has nothing to hand over.
-	if err := leader.group.Transfer(soon(t), "n2"); !errors.Is(err, ErrNotLeader) && (err == nil || !strings.Contains(err.Error(), "n2 is catching up")) {
+	c.await("the second one to be committed", func() bool { return leader.machine.has("2" + large) })
+	if err := leader.group.Transfer(soon(t), "n2"); err == nil || !strings.Contains(err.Error(), "n2 is catching up") {
 		t.Errorf("transfer to n2 = %v, want an error that n2 is catching up", err)
 	}
 	shut.Store(false)
@@ -234,8 +232,9 @@ func (l readLog) GetLog(index uint64, e *raft.Log) error {
 // TestTrimmedWhileRead checks that a follower catches up although the leader trims its log while it
 // reads the missing entries. The log is trimmed up to the very entry that comes next: the leader
 // still knows its term, but not its data.
-func TestTrimmedWhileRead(t *testing.T) {
-	t.Parallel()
+func TestTrimmedWhileRead(t *testing.T) { simtest.Run(t, testTrimmedWhileRead) }
+
+func testTrimmedWhileRead(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	var floor atomic.Uint64
 	c.change = func(cfg *Config) {

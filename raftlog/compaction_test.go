@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/raftlog/segment"
 )
 
@@ -28,12 +29,6 @@ func newSmallCluster(t *testing.T, nodes int, open ...string) *cluster {
 		c.open(name)
 	}
 	return c
-}
-
-// steadySmallCluster is a steadyCluster with small segments.
-func steadySmallCluster(t *testing.T, nodes int) *cluster {
-	t.Helper()
-	return crownedCluster(t, nodes, steadyHeartbeat, func(cfg *Config) { cfg.SegmentBytes = smallSegment })
 }
 
 // compact publishes until several segments are full and saves snapshots in between. It trims the
@@ -59,8 +54,9 @@ func (c *cluster) compact(name string) (floor Index) {
 
 // TestNewNodeBelowTheFloor adds an empty node to a group whose log has been trimmed. The node must
 // get the snapshot at the floor once, and then the log itself.
-func TestNewNodeBelowTheFloor(t *testing.T) {
-	t.Parallel()
+func TestNewNodeBelowTheFloor(t *testing.T) { simtest.Run(t, testNewNodeBelowTheFloor) }
+
+func testNewNodeBelowTheFloor(t *testing.T) {
 	c := newSmallCluster(t, 3, "n1", "n2")
 	floor := c.compact("a")
 	n := c.open("n3")
@@ -99,8 +95,9 @@ func TestNewNodeBelowTheFloor(t *testing.T) {
 
 // TestReplicaDeadForLong restarts a replica after the others have trimmed the entries that it
 // lacks.
-func TestReplicaDeadForLong(t *testing.T) {
-	t.Parallel()
+func TestReplicaDeadForLong(t *testing.T) { simtest.Run(t, testReplicaDeadForLong) }
+
+func testReplicaDeadForLong(t *testing.T) {
 	c := newSmallCluster(t, 3)
 	c.publish("before")
 	c.agree("before")
@@ -122,58 +119,60 @@ func TestDivergentTailBelowTheFloor(t *testing.T) {
 	t.Parallel()
 	for _, long := range []bool{false, true} { // whether the entries reach beyond the others' logs
 		t.Run(fmt.Sprint(long), func(t *testing.T) {
-			t.Parallel()
-			c := steadySmallCluster(t, 3)
-			c.publish("before")
-			c.agree("before")
-			old := c.leader()
-			c.isolate(old.name)
-			lost := 40
-			if long {
-				lost = 400
-			}
-			var proposals []*Proposal
-			for i := range lost {
-				proposals = append(proposals, old.group.Propose(fmt.Appendf(nil, "lost %d", i)))
-			}
-			for _, p := range proposals {
-				if _, err := p.Wait(soon(t)); err == nil {
-					t.Fatal("an isolated leader committed an entry")
+			simtest.Run(t, func(t *testing.T) {
+				c := newSmallCluster(t, 3)
+				c.publish("before")
+				c.agree("before")
+				old := c.leader()
+				c.isolate(old.name)
+				lost := 40
+				if long {
+					lost = 400
 				}
-			}
-			end := old.group.Status().Last
-			c.await("another leader", func() bool {
-				return slices.ContainsFunc(c.others(old), func(n *node) bool { return n.group.Leading() })
+				var proposals []*Proposal
+				for i := range lost {
+					proposals = append(proposals, old.group.Propose(fmt.Appendf(nil, "lost %d", i)))
+				}
+				for _, p := range proposals {
+					if _, err := p.Wait(soon(t)); err == nil {
+						t.Fatal("an isolated leader committed an entry")
+					}
+				}
+				end := old.group.Status().Last
+				c.await("another leader", func() bool {
+					return slices.ContainsFunc(c.others(old), func(n *node) bool { return n.group.Leading() })
+				})
+				c.names = slices.DeleteFunc(slices.Clone(c.names), func(n string) bool { return n == old.name })
+				all := append(slices.Clone(c.names), old.name)
+				group := old.group
+				old.group = nil // hide it from the helpers that use all live nodes
+				floor := c.compact("a")
+				last := c.leader().group.Status().Last
+				old.group, c.names = group, all
+				if long != (end > last) || end < floor && !long && end+100 < floor {
+					t.Fatalf("the lost entries end at %d, the floor is %d, and the others' logs end at %d", end, floor, last)
+				}
+				c.heal()
+				c.publish("last")
+				got := c.agree("last")
+				if slices.ContainsFunc(got, func(s string) bool { return strings.HasPrefix(s, "lost") }) {
+					t.Error("a lost entry was applied")
+				}
+				if got := old.machine.restores(); !slices.Equal(got, []Index{floor}) {
+					t.Errorf("the old leader was restored from %d, but the floor is %d", got, floor)
+				}
+				if cuts := old.cuts.Load(); cuts > 1 {
+					t.Errorf("raft truncated its log %d times", cuts)
+				}
+				c.sameLogs()
 			})
-			c.names = slices.DeleteFunc(slices.Clone(c.names), func(n string) bool { return n == old.name })
-			all := append(slices.Clone(c.names), old.name)
-			group := old.group
-			old.group = nil // hide it from the helpers that use all live nodes
-			floor := c.compact("a")
-			last := c.leader().group.Status().Last
-			old.group, c.names = group, all
-			if long != (end > last) || end < floor && !long && end+100 < floor {
-				t.Fatalf("the lost entries end at %d, the floor is %d, and the others' logs end at %d", end, floor, last)
-			}
-			c.heal()
-			c.publish("last")
-			got := c.agree("last")
-			if slices.ContainsFunc(got, func(s string) bool { return strings.HasPrefix(s, "lost") }) {
-				t.Error("a lost entry was applied")
-			}
-			if got := old.machine.restores(); !slices.Equal(got, []Index{floor}) {
-				t.Errorf("the old leader was restored from %d, but the floor is %d", got, floor)
-			}
-			if cuts := old.cuts.Load(); cuts > 1 {
-				t.Errorf("raft truncated its log %d times", cuts)
-			}
-			c.sameLogs()
 		})
 	}
 }
 
-func TestRestartFromSnapshots(t *testing.T) {
-	t.Parallel()
+func TestRestartFromSnapshots(t *testing.T) { simtest.Run(t, testRestartFromSnapshots) }
+
+func testRestartFromSnapshots(t *testing.T) {
 	c := newSmallCluster(t, 1)
 	n := c.leader()
 	floor := c.compact("a")
@@ -195,7 +194,7 @@ func TestRestartFromSnapshots(t *testing.T) {
 	}
 	refused := func(words ...string) {
 		t.Helper()
-		stable, err := OpenStable(n.dir + "-stable.db")
+		stable, err := n.openStable()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -261,8 +260,9 @@ func changed(b []byte, at int) []byte {
 
 // TestSnapshotBeyondTheLog checks that a log is reported as damaged if a snapshot proves that
 // entries are missing.
-func TestSnapshotBeyondTheLog(t *testing.T) {
-	t.Parallel()
+func TestSnapshotBeyondTheLog(t *testing.T) { simtest.Run(t, testSnapshotBeyondTheLog) }
+
+func testSnapshotBeyondTheLog(t *testing.T) {
 	c := newSmallCluster(t, 1)
 	n := c.leader()
 	for i := range 10 {
@@ -301,16 +301,21 @@ func (l *changedLog) GetLog(index uint64, e *raft.Log) error {
 	return err
 }
 
-// reconfigure asks leaders until one has changed the servers. On a busy machine leadership moves at any time.
+// reconfigure has the leader change the servers.
 func (c *cluster) reconfigure(change func(*raft.Raft) raft.Future) {
 	c.t.Helper()
-	c.await("a leader that changes the servers", func() bool { return change(c.leader().group.instance().raft).Error() == nil })
+	if err := change(c.leader().group.instance().raft).Error(); err != nil {
+		c.t.Fatal(err)
+	}
 }
 
 // TestConfigurationSurvivesInSnapshots checks that the configuration is restored when only a
 // snapshot holds it.
 func TestConfigurationSurvivesInSnapshots(t *testing.T) {
-	t.Parallel()
+	simtest.Run(t, testConfigurationSurvivesInSnapshots)
+}
+
+func testConfigurationSurvivesInSnapshots(t *testing.T) {
 	c := newSmallCluster(t, 2, "n1", "n2")
 	c.reconfigure(func(r *raft.Raft) raft.Future { return r.AddNonvoter("other", "other", 0, patience) })
 	c.compact("a")
@@ -342,8 +347,9 @@ func TestConfigurationSurvivesInSnapshots(t *testing.T) {
 
 // TestRestartOfRaftWithSnapshots restarts raft within the process. The machine must not be restored
 // from raft's snapshot.
-func TestRestartOfRaftWithSnapshots(t *testing.T) {
-	t.Parallel()
+func TestRestartOfRaftWithSnapshots(t *testing.T) { simtest.Run(t, testRestartOfRaftWithSnapshots) }
+
+func testRestartOfRaftWithSnapshots(t *testing.T) {
 	c := newSmallCluster(t, 3)
 	c.compact("a")
 	for _, n := range c.alive() {
@@ -361,8 +367,9 @@ func TestRestartOfRaftWithSnapshots(t *testing.T) {
 	c.saveAll()
 }
 
-func TestSaveAndTrimRefuse(t *testing.T) {
-	t.Parallel()
+func TestSaveAndTrimRefuse(t *testing.T) { simtest.Run(t, testSaveAndTrimRefuse) }
+
+func testSaveAndTrimRefuse(t *testing.T) {
 	c := newSmallCluster(t, 1)
 	n := c.leader()
 	floor := c.compact("a")
@@ -424,8 +431,9 @@ func TestSaveAndTrimRefuse(t *testing.T) {
 
 // TestTrimWaitsForARestartedRaft checks that Trim keeps the entries that a restarted raft has yet
 // to read, although the machine has applied them already.
-func TestTrimWaitsForARestartedRaft(t *testing.T) {
-	t.Parallel()
+func TestTrimWaitsForARestartedRaft(t *testing.T) { simtest.Run(t, testTrimWaitsForARestartedRaft) }
+
+func testTrimWaitsForARestartedRaft(t *testing.T) {
 	c := newSmallCluster(t, 1)
 	n := c.leader()
 	fill(c, "a", 4*smallSegment)
@@ -447,8 +455,9 @@ func TestTrimWaitsForARestartedRaft(t *testing.T) {
 // TestMachineRefusesASnapshot checks what happens if the machine cannot be restored from a snapshot
 // that the leader sent. The log now begins after that snapshot, so the process must end, and it
 // must not start again while the machine refuses.
-func TestMachineRefusesASnapshot(t *testing.T) {
-	t.Parallel()
+func TestMachineRefusesASnapshot(t *testing.T) { simtest.Run(t, testMachineRefusesASnapshot) }
+
+func testMachineRefusesASnapshot(t *testing.T) {
 	c := newSmallCluster(t, 3, "n1", "n2")
 	c.compact("a")
 	n := c.nodes["n3"]
@@ -466,7 +475,7 @@ func TestMachineRefusesASnapshot(t *testing.T) {
 	}
 	c.kill("n3")
 	c.forgive()
-	stable, err := OpenStable(n.dir + "-stable.db")
+	stable, err := n.openStable()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,13 +3,17 @@ package raftlog
 import (
 	"testing"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestControlNoBoundaryRecord adds an empty node to a group whose log has been trimmed. The node
 // gets the snapshot at the floor and the entries after it. This test must fail with the bug
 // no-boundary-record, which internal/lab/chaos/controls builds in. It also looks for the text of
 // the failure.
-func TestControlNoBoundaryRecord(t *testing.T) {
+func TestControlNoBoundaryRecord(t *testing.T) { simtest.Run(t, testControlNoBoundaryRecord) }
+
+func testControlNoBoundaryRecord(t *testing.T) {
 	c := newSmallCluster(t, 3, "n1", "n2")
 	c.compact("a")
 	n := c.open("n3")

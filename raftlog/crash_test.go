@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -93,7 +92,7 @@ func TestCrashOfLogAndSnapshots(t *testing.T) {
 	store(5, 3)
 
 	crashes := 0
-	for crash := range disk.Crashes(crashfs.Explore{Budget: 3 * time.Second}) {
+	for crash := range disk.Crashes(crashfs.Explore{}) {
 		crashes++
 		log, snaps, err := openBoth(t, crash.FS())
 		if err != nil {

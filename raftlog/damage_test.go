@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // segmentsOf returns the node's segments, oldest first.
@@ -41,15 +43,16 @@ func rot(t *testing.T, name string) {
 
 // TestDamageFoundByTheStart damages a log that raft reads when it starts. Raft panics if it cannot
 // read the log. This must become an error of this replica only.
-func TestDamageFoundByTheStart(t *testing.T) {
-	t.Parallel()
+func TestDamageFoundByTheStart(t *testing.T) { simtest.Run(t, testDamageFoundByTheStart) }
+
+func testDamageFoundByTheStart(t *testing.T) {
 	c := newSmallCluster(t, 1)
 	n := c.leader()
 	fill(c, "a", 3*smallSegment)
 	c.kill("n1")
 	rot(t, segmentsOf(t, n)[1])
 	n.machine = &machine{events: c.events}
-	stable := openTestStable(t, n.dir+"-stable.db")
+	stable := n.openTestStable(t)
 	group, err := Open(c.config(n, stable))
 	if err == nil {
 		group.Close()
@@ -63,8 +66,9 @@ func TestDamageFoundByTheStart(t *testing.T) {
 
 // TestDamageFoundWhileRunning checks that a replica stops when it finds damage in its log. The
 // other replicas go on.
-func TestDamageFoundWhileRunning(t *testing.T) {
-	t.Parallel()
+func TestDamageFoundWhileRunning(t *testing.T) { simtest.Run(t, testDamageFoundWhileRunning) }
+
+func testDamageFoundWhileRunning(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	c.change = func(cfg *Config) { cfg.SegmentBytes, cfg.RingBytes = smallSegment, 1 }
 	t.Cleanup(c.end)
@@ -88,7 +92,10 @@ func TestDamageFoundWhileRunning(t *testing.T) {
 // TestDamagedReplicaStaysWhileNeeded: while another replica is away, the damaged one still counts for the
 // majority. It hands over what it leads, and is fenced when the other is back and has everything.
 func TestDamagedReplicaStaysWhileNeeded(t *testing.T) {
-	t.Parallel()
+	simtest.Run(t, testDamagedReplicaStaysWhileNeeded)
+}
+
+func testDamagedReplicaStaysWhileNeeded(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	c.change = func(cfg *Config) {
 		cfg.SegmentBytes, cfg.RingBytes = smallSegment, 1

@@ -3,12 +3,15 @@ package raftlog
 import (
 	"testing"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestElectionOnSlowDisks elects a leader although the disks need longer to store a vote than
 // raft's election timeout.
-func TestElectionOnSlowDisks(t *testing.T) {
-	t.Parallel()
+func TestElectionOnSlowDisks(t *testing.T) { simtest.Run(t, testElectionOnSlowDisks) }
+
+func testElectionOnSlowDisks(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	c.heartbeat = 100 * time.Millisecond
 	c.change = func(cfg *Config) {

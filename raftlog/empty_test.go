@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestRestartWhileTwoAreRebuilt rebuilds two replicas of three. The third one, which has all
 // entries, restarts long before they are done. It must lead again, so that they can finish.
-func TestRestartWhileTwoAreRebuilt(t *testing.T) {
-	t.Parallel()
+func TestRestartWhileTwoAreRebuilt(t *testing.T) { simtest.Run(t, testRestartWhileTwoAreRebuilt) }
+
+func testRestartWhileTwoAreRebuilt(t *testing.T) {
 	r := newRebuilds(t)
 	for i := range 60 {
 		r.publish(fmt.Sprint(i))
@@ -22,8 +25,7 @@ func TestRestartWhileTwoAreRebuilt(t *testing.T) {
 		r.setDeaf(name, 10)
 		n := r.rebuild(name)
 		r.await(name+" to follow", func() bool {
-			leader := n.group.Status().Leader // a busy machine may change it before the second stop
-			return marked(n).Phase == phaseCatchingUp && (leader == "n1" || name == "n3" && leader != "")
+			return marked(n).Phase == phaseCatchingUp && n.group.Status().Leader == "n1"
 		})
 	}
 	r.stop("n1")
@@ -40,8 +42,9 @@ func TestRestartWhileTwoAreRebuilt(t *testing.T) {
 }
 
 // TestEmptyReplica checks that an empty replica waits until Founds has answered.
-func TestEmptyReplica(t *testing.T) {
-	t.Parallel()
+func TestEmptyReplica(t *testing.T) { simtest.Run(t, testEmptyReplica) }
+
+func testEmptyReplica(t *testing.T) {
 	r := newRebuilds(t)
 	r.publish("acked")
 	r.agree("acked")
@@ -81,8 +84,9 @@ func TestEmptyReplica(t *testing.T) {
 }
 
 // TestEmptyReplicasFound checks that the first replicas of a group found it together.
-func TestEmptyReplicasFound(t *testing.T) {
-	t.Parallel()
+func TestEmptyReplicasFound(t *testing.T) { simtest.Run(t, testEmptyReplicasFound) }
+
+func testEmptyReplicasFound(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	t.Cleanup(c.end)
 	answer := make(chan struct{})

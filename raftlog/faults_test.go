@@ -4,58 +4,48 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
-	"pgregory.net/rapid"
-)
-
-// faultsBudget limits the time of all random histories together. The first few run in any case.
-// Histories that rapid asks for after that time are empty.
-const (
-	faultsBudget   = 8 * time.Second
-	leastHistories = 3
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestRandomFaults checks that all machines apply the same entries in the same order, whatever
 // happens to the nodes. Each acknowledged entry is applied exactly once, a refused one never, and
 // any other at most once. No entry is applied before a majority has stored it.
-func TestRandomFaults(t *testing.T) {
+func TestRandomFaults(t *testing.T) { randomFaults(t, 12) }
+
+func randomFaults(t *testing.T, histories int) {
 	t.Parallel()
-	end := time.Now().Add(faultsBudget)
-	histories, acked := 0, 0
-	rapid.Check(t, func(t *rapid.T) {
-		steps := rapid.SliceOfN(rapid.SampledFrom(faults), 3, 7).Draw(t, "steps")
-		nodes := rapid.SampledFrom([]int{3, 5}).Draw(t, "nodes")
-		who := rapid.SliceOfN(rapid.IntRange(0, nodes-1), len(steps), len(steps)).Draw(t, "who")
-		settle := rapid.SliceOfN(rapid.Bool(), len(steps), len(steps)).Draw(t, "settle")
-		if histories >= leastHistories && acked >= 3*histories && time.Now().After(end) {
-			return
-		}
-		histories++
-		dir, err := os.MkdirTemp("", "raftlog-faults")
-		if err != nil {
-			t.Fatalf("%v", err)
-		}
-		defer os.RemoveAll(dir)
-		acked += runHistory(t, dir, nodes, steps, who, settle)
-	})
-	if histories < leastHistories || acked < 3*histories {
-		t.Errorf("only %d histories with %d acknowledged entries in %v", histories, acked, faultsBudget)
+	acked := 0
+	eachHistory(t, histories, func(t *testing.T) { acked += runHistory(t) })
+	if acked < 3*histories {
+		t.Errorf("only %d entries were acknowledged in %d histories", acked, histories)
 	}
-	t.Logf("%d histories, %d acknowledged entries", histories, acked)
+}
+
+// eachHistory calls run n times in a row, each time in a new bubble. A history has no seed, because the order in which
+// goroutines run would differ anyway. It logs its steps instead.
+func eachHistory(t *testing.T, n int, run func(*testing.T)) {
+	for i := 0; i < n && !t.Failed(); i++ {
+		simtest.RunSerial(t, run)
+	}
 }
 
 var faults = []string{"isolate", "separate", "heal", "kill", "open", "restart", "transfer"}
 
-// runHistory runs one history and returns how many entries were acknowledged. Where settle is true,
-// the step waits until there is a leader, if there can be one, and until the proposals are
-// answered.
-func runHistory(t *rapid.T, dir string, nodes int, steps []string, who []int, settle []bool) (acked int) {
-	c := makeCluster(t, dir, nodes)
+// runHistory runs one history and returns how many entries were acknowledged. Half of the steps
+// first wait until there is a leader, if there can be one, and until the proposals are answered.
+func runHistory(t *testing.T) (acked int) {
+	nodes := 3 + 2*rand.IntN(2)
+	t.Logf("a history with %d nodes", nodes)
+	c := makeCluster(t, t.TempDir(), nodes)
+	c.change = func(cfg *Config) { // Writes take time, so that faults happen during them.
+		cfg.Slow = func() { time.Sleep(rand.N(2 * time.Millisecond)) }
+	}
 	c.heartbeat = 100 * time.Millisecond
 	c.carry = newShuffle(8).carry
 	c.check = func(e Entry) error {
@@ -70,20 +60,23 @@ func runHistory(t *rapid.T, dir string, nodes int, steps []string, who []int, se
 	}
 	c.leader()
 	h := &history{answers: map[string]error{}}
-	for i, step := range steps {
-		name := c.names[who[i]]
+	for i := range 3 + rand.IntN(5) {
+		step, who, settle := faults[rand.IntN(len(faults))], rand.IntN(nodes), rand.IntN(2) == 0
+		name := c.names[who]
 		n := c.nodes[name]
-		if settle[i] {
+		t.Logf("%s %s, settled: %v", step, name, settle)
+		if settle {
 			c.events.until(4*c.heartbeat, func() bool { return slices.ContainsFunc(c.alive(), func(n *node) bool { return n.group.Leading() }) })
 			h.burst(c, fmt.Sprintf("%d=%s", i, step))
 			c.events.until(2*c.heartbeat, h.settled)
 		}
 		h.burst(c, fmt.Sprintf("%d-%s", i, step)) // some entries are in flight during the step
+		time.Sleep(rand.N(4 * time.Millisecond))
 		switch step {
 		case "isolate":
 			c.isolate(name)
 		case "separate":
-			c.separate(name, c.names[(who[i]+1)%nodes])
+			c.separate(name, c.names[(who+1)%nodes])
 		case "heal":
 			c.heal()
 		case "kill":

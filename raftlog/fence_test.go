@@ -7,11 +7,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
-func TestFence(t *testing.T) {
-	t.Parallel()
-	c := steadyCluster(t, 3)
+func TestFence(t *testing.T) { simtest.Run(t, testFence) }
+
+func testFence(t *testing.T) {
+	c := newCluster(t, 3)
 	c.publish("before")
 	c.agree("before")
 	n := c.leader()
@@ -53,7 +56,7 @@ func TestFence(t *testing.T) {
 
 	marker := filepath.Join(n.dir, "FENCED")
 	for _, content := range []string{"", "x", strings.Repeat("y", 1<<20)} {
-		stable, err := OpenStable(n.dir + "-stable.db")
+		stable, err := n.openStable()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -78,8 +81,9 @@ func TestFence(t *testing.T) {
 	c.agree("after")
 }
 
-func TestFenceOfAClosedGroup(t *testing.T) {
-	t.Parallel()
+func TestFenceOfAClosedGroup(t *testing.T) { simtest.Run(t, testFenceOfAClosedGroup) }
+
+func testFenceOfAClosedGroup(t *testing.T) {
 	c := newCluster(t, 1)
 	g := c.leader().group
 	c.kill("n1")

@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // readAll reads all entries from an index to the end, up to maxBytes at a time.
@@ -39,8 +43,9 @@ func readAll(t *testing.T, g *Group, from Index, maxBytes int) []string {
 	}
 }
 
-func TestRead(t *testing.T) {
-	t.Parallel()
+func TestRead(t *testing.T) { simtest.Run(t, testRead) }
+
+func testRead(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	c.ringBytes = 20 * (entryOverhead + 5) // most entries are read from disk
 	t.Cleanup(c.end)
@@ -75,8 +80,9 @@ func TestRead(t *testing.T) {
 
 // TestReadWaitsForTheMachine checks that Read returns no entry that is committed, but still being
 // applied.
-func TestReadWaitsForTheMachine(t *testing.T) {
-	t.Parallel()
+func TestReadWaitsForTheMachine(t *testing.T) { simtest.Run(t, testReadWaitsForTheMachine) }
+
+func testReadWaitsForTheMachine(t *testing.T) {
 	c := ruledCluster(t, 1)
 	n := c.leader()
 	c.publish("a")
@@ -100,8 +106,9 @@ func TestReadWaitsForTheMachine(t *testing.T) {
 	}
 }
 
-func TestReadOfWhatIsNotHeld(t *testing.T) {
-	t.Parallel()
+func TestReadOfWhatIsNotHeld(t *testing.T) { simtest.Run(t, testReadOfWhatIsNotHeld) }
+
+func testReadOfWhatIsNotHeld(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 1)
 	c.change = func(cfg *Config) { cfg.SegmentBytes = smallSegment }
 	t.Cleanup(c.end)
@@ -144,8 +151,9 @@ func fill(c *cluster, name string, bytes int) (last string) {
 	return last
 }
 
-func TestStatus(t *testing.T) {
-	t.Parallel()
+func TestStatus(t *testing.T) { simtest.Run(t, testStatus) }
+
+func testStatus(t *testing.T) {
 	c := ruledCluster(t, 3)
 	for _, name := range []string{"n2", "n3", "n1"} { // elections without any message
 		c.handTo(name)
@@ -176,8 +184,9 @@ func TestStatus(t *testing.T) {
 
 // TestCaughtUpAfterARestart checks that a replica that has just started does not count as caught
 // up. It knows no commit yet, whatever its log holds.
-func TestCaughtUpAfterARestart(t *testing.T) {
-	t.Parallel()
+func TestCaughtUpAfterARestart(t *testing.T) { simtest.Run(t, testCaughtUpAfterARestart) }
+
+func testCaughtUpAfterARestart(t *testing.T) {
 	c := newCluster(t, 3)
 	c.publish("a")
 	for _, name := range c.names {
@@ -196,9 +205,10 @@ func TestCaughtUpAfterARestart(t *testing.T) {
 
 // TestDeposedLeader checks that a replica truncates the entries that only it has once it learns of
 // the next leader.
-func TestDeposedLeader(t *testing.T) {
-	t.Parallel()
-	c := steadyCluster(t, 3)
+func TestDeposedLeader(t *testing.T) { simtest.Run(t, testDeposedLeader) }
+
+func testDeposedLeader(t *testing.T) {
+	c := newCluster(t, 3)
 	c.publish("before")
 	old := c.leader()
 	c.isolate(old.name)
@@ -257,8 +267,11 @@ func (c *cluster) sameLogs() {
 	}
 }
 
-// TestCloseLeavesNoGoroutine is not parallel, so that no other groups run.
-func TestCloseLeavesNoGoroutine(t *testing.T) {
+// TestCloseLeavesNoGoroutine checks that the goroutines of a group have ended when Close returns, without waiting
+// for any timeout.
+func TestCloseLeavesNoGoroutine(t *testing.T) { simtest.RunSerial(t, testCloseLeavesNoGoroutine) }
+
+func testCloseLeavesNoGoroutine(t *testing.T) {
 	c := ruledCluster(t, 3)
 	leader := c.leader()
 	c.publish("a")
@@ -271,20 +284,20 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 	for _, n := range c.alive() {
 		c.kill(n.name)
 	}
-	var left string
-	if !c.events.until(patience, func() bool { left = ourGoroutines(); return left == "" }) {
+	synctest.Wait()
+	if left := otherGoroutines(); left != "" {
 		t.Errorf("goroutines that remain after Close:\n%s", left)
 	}
 }
 
-func ourGoroutines() string {
+// otherGoroutines returns the stack traces of the goroutines that groups have started in the caller's bubble.
+func otherGoroutines() string {
 	buf := make([]byte, 1<<20)
-	var ours []string
-	for i, stack := range strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n") {
+	stacks := strings.Split(string(buf[:runtime.Stack(buf, true)]), "\n\n")
+	bubble := regexp.MustCompile(`synctest bubble \d+\b`)
+	own := bubble.FindString(stacks[0]) // The first stack is the caller's.
+	return strings.Join(slices.DeleteFunc(stacks[1:], func(stack string) bool {
 		raft := strings.Contains(stack, "hashicorp/raft.") || strings.Contains(stack, "roomlog/raftlog.(*")
-		if i > 0 && raft && !strings.Contains(stack, "testing.(*T).Parallel") { // the first stack is this test's own
-			ours = append(ours, stack)
-		}
-	}
-	return strings.Join(ours, "\n\n")
+		return !raft || bubble.FindString(stack) != own
+	}), "\n\n")
 }

@@ -18,23 +18,16 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/roomlog/roomlog/internal/lab/crashfs"
+	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
-// patience is how long a test waits for something that must happen. It is long because the machine
-// may be busy.
+// patience is how long a test waits before it concludes that something will never happen.
 const patience = time.Minute
 
-// testHeartbeat is short so that elections are quick, but long enough that a busy machine does not
-// cost a leader its leadership.
+// testHeartbeat is the heartbeat timeout of a cluster, unless a test chooses another.
 const testHeartbeat = 300 * time.Millisecond
-
-// tester holds the methods that *testing.T and *rapid.T share.
-type tester interface {
-	Helper()
-	Errorf(format string, args ...any)
-	Fatalf(format string, args ...any)
-	Logf(format string, args ...any)
-}
 
 // events wakes goroutines that wait for a condition whenever something has happened.
 type events struct {
@@ -367,10 +360,56 @@ type node struct {
 	stable  *StableStore
 	machine *machine
 	roles   gate // LeaderChanged passes it when this node becomes the leader
+	disk    gate // every write to the log passes it
 
 	live  atomic.Pointer[Group] // group, for goroutines other than the test's
 	calls atomic.Int32          // running calls of LeaderChanged
 	cuts  atomic.Int32          // raft's calls of DeleteRange, in all processes
+}
+
+func (n *node) stablePath() string { return n.dir + "-stable.db" } // next to the directory that Open creates
+
+// openStable opens the node's stable store. It uses a plain file, because bolt would wait for the real disk.
+func (n *node) openStable() (*StableStore, error) {
+	return OpenPlainStable(crashfs.NoSync, n.stablePath())
+}
+
+// openTestStable is like openStable, but fails the test on an error.
+func (n *node) openTestStable(t *testing.T) *StableStore {
+	t.Helper()
+	stable, err := n.openStable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return stable
+}
+
+// gatedFS blocks writes to the files of the log while its gate is shut. A test cannot simulate a hanging disk by locking
+// the store's mutex, because a goroutine that waits for a mutex stops virtual time.
+type gatedFS struct {
+	vfs.FS
+	gate *gate
+}
+
+func (g gatedFS) Open(name string) (vfs.File, error)   { return g.wrap(name, g.FS.Open) }
+func (g gatedFS) Create(name string) (vfs.File, error) { return g.wrap(name, g.FS.Create) }
+
+func (g gatedFS) wrap(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
+	f, err := open(name)
+	if err != nil || filepath.Base(filepath.Dir(name)) != logDir {
+		return f, err
+	}
+	return gatedFile{f, g.gate}, nil
+}
+
+type gatedFile struct {
+	vfs.File
+	gate *gate
+}
+
+func (f gatedFile) WriteAt(p []byte, offset int64) (int, error) {
+	f.gate.pass()
+	return f.File.WriteAt(p, offset)
 }
 
 // countingLog counts how often raft truncates the log.
@@ -445,7 +484,7 @@ func (n *node) leaderChanged(c *cluster, leader string) {
 
 // cluster is a group whose replicas all run in this process.
 type cluster struct {
-	t         tester
+	t         testing.TB
 	events    *events
 	net       *network
 	names     []string
@@ -517,11 +556,15 @@ func newCluster(t *testing.T, nodes int) *cluster {
 	return c
 }
 
-// ruledCluster is for tests without an unexpected election. n1 leads at once, and a machine that stands still for some
-// seconds does not unseat it. Who waits for an election waits for ruledHeartbeat.
+// ruledCluster is for tests that block or isolate nodes without causing an election. n1 leads at once, and the heartbeat
+// timeout is long.
 func ruledCluster(t *testing.T, nodes int) *cluster {
 	t.Helper()
-	return crownedCluster(t, nodes, ruledHeartbeat, nil)
+	c := makeCluster(t, t.TempDir(), nodes)
+	c.heartbeat = ruledHeartbeat
+	c.start(t)
+	c.crown()
+	return c
 }
 
 const ruledHeartbeat = 10 * time.Second
@@ -534,24 +577,6 @@ func (c *cluster) crown() {
 	c.handTo("n1")
 }
 
-// steadyCluster is for tests that need one leader for a while, and an election later. n1 leads at once, and a busy machine
-// rarely unseats it.
-func steadyCluster(t *testing.T, nodes int) *cluster {
-	t.Helper()
-	return crownedCluster(t, nodes, steadyHeartbeat, nil)
-}
-
-func crownedCluster(t *testing.T, nodes int, heartbeat time.Duration, change func(*Config)) *cluster {
-	t.Helper()
-	c := makeCluster(t, t.TempDir(), nodes)
-	c.heartbeat, c.change = heartbeat, change
-	c.start(t)
-	c.crown()
-	return c
-}
-
-const steadyHeartbeat = 4 * testHeartbeat
-
 func (c *cluster) start(t *testing.T) {
 	t.Cleanup(c.end)
 	for _, name := range c.names {
@@ -559,7 +584,7 @@ func (c *cluster) start(t *testing.T) {
 	}
 }
 
-func makeCluster(t tester, dir string, nodes int) *cluster {
+func makeCluster(t testing.TB, dir string, nodes int) *cluster {
 	e := newEvents()
 	c := &cluster{t: t, events: e, net: newNetwork(e), nodes: map[string]*node{}, heartbeat: testHeartbeat}
 	c.witness.logs = map[string]map[uint64]uint64{}
@@ -576,6 +601,7 @@ func (c *cluster) end() {
 	for _, name := range c.names {
 		n := c.nodes[name]
 		n.roles.open()
+		n.disk.open()
 		if n.machine != nil {
 			n.machine.gate.open()
 		}
@@ -610,7 +636,7 @@ func (c *cluster) open(name string) *node {
 	}
 	n.machine = &machine{events: c.events, check: c.check}
 	c.net.set(func() { c.net.up[name] = true })
-	stable, err := OpenStable(n.dir + "-stable.db") // next to the directory that Open creates
+	stable, err := n.openStable()
 	if err != nil {
 		c.t.Fatalf("%v", err)
 	}
@@ -626,6 +652,7 @@ func (c *cluster) config(n *node, stable *StableStore) Config {
 	name := n.name
 	cfg := Config{
 		ID: 7, Node: name, Voters: c.names, Dir: n.dir, Machine: n.machine, Stable: stable,
+		FS:      gatedFS{crashfs.NoSync, &n.disk},
 		Streams: func() StreamLayer { return c.net.layer(name) },
 		Links:   links{c.net, name},
 		Beat: func(ctx context.Context, to string, term Term, _ bool) (BeatAnswer, error) {
@@ -739,6 +766,16 @@ func (c *cluster) await(what string, cond func() bool) {
 	}
 }
 
+// takes fails the test unless f takes between least and most of virtual time.
+func (c *cluster) takes(what string, least, most time.Duration, f func()) {
+	c.t.Helper()
+	began := time.Now()
+	f()
+	if took := time.Since(began); took < least || took > most {
+		c.t.Errorf("%s took %v, want between %v and %v", what, took, least, most)
+	}
+}
+
 // leader waits for a leader that has confirmed its leadership and that all live nodes within its
 // reach follow.
 func (c *cluster) leader() *node {
@@ -786,9 +823,8 @@ func (c *cluster) handTo(name string) *node {
 	return c.nodes[name]
 }
 
-// publish proposes data to the current leader until it is committed exactly once. On a busy machine
-// the leader may lose its leadership before the commit. Then publish asks the next leader whether
-// data was committed.
+// publish proposes data to the current leader until it is committed exactly once. If a fault of the test
+// deposes the leader before the commit, publish asks the next leader whether data was committed.
 func (c *cluster) publish(data string) {
 	c.t.Helper()
 	for {
@@ -868,7 +904,7 @@ func isClosed(c <-chan struct{}) bool {
 }
 
 // within calls f and fails the test if f does not return within limit.
-func within[T any](t tester, limit time.Duration, what string, f func() T) T {
+func within[T any](t testing.TB, limit time.Duration, what string, f func() T) T {
 	t.Helper()
 	done := make(chan T, 1)
 	go func() { done <- f() }()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
@@ -168,7 +169,9 @@ func TestLeaveKeepsALostTerm(t *testing.T) {
 
 // TestOpenWithoutVoters checks that a replica without voters never founds a group. If it is
 // empty and nobody has prepared it, its files are missing.
-func TestOpenWithoutVoters(t *testing.T) {
+func TestOpenWithoutVoters(t *testing.T) { simtest.Run(t, testOpenWithoutVoters) }
+
+func testOpenWithoutVoters(t *testing.T) {
 	g := makeGrowing(t, t.TempDir(), 0, 1)
 	for _, term := range []uint64{0, 1, 5} {
 		g.offline("n1", func(stable *StableStore) error {
@@ -192,8 +195,9 @@ func TestOpenWithoutVoters(t *testing.T) {
 }
 
 // TestJoinerCrashes kills a replica that joins at several points. Each time it goes on.
-func TestJoinerCrashes(t *testing.T) {
-	t.Parallel()
+func TestJoinerCrashes(t *testing.T) { simtest.Run(t, testJoinerCrashes) }
+
+func testJoinerCrashes(t *testing.T) {
 	g := newGrowing(t, 1, 2)
 	g.publish("a")
 	restart := func() {
@@ -219,8 +223,9 @@ func TestJoinerCrashes(t *testing.T) {
 }
 
 // TestJoinerForgetsItsLeader checks that a replica which is still copying does not name a leader that is gone.
-func TestJoinerForgetsItsLeader(t *testing.T) {
-	t.Parallel()
+func TestJoinerForgetsItsLeader(t *testing.T) { simtest.Run(t, testJoinerForgetsItsLeader) }
+
+func testJoinerForgetsItsLeader(t *testing.T) {
 	g := makeGrowing(t, t.TempDir(), 1, 2)
 	slow := &Copies{}
 	slow.SetRate(1)
@@ -243,8 +248,9 @@ func TestJoinerForgetsItsLeader(t *testing.T) {
 
 // TestJoinerDoesNotLeadInThePast lets n1 read, when it is back, entries from the time when it was the
 // only voter. It must not lead by them.
-func TestJoinerDoesNotLeadInThePast(t *testing.T) {
-	t.Parallel()
+func TestJoinerDoesNotLeadInThePast(t *testing.T) { simtest.Run(t, testJoinerDoesNotLeadInThePast) }
+
+func testJoinerDoesNotLeadInThePast(t *testing.T) {
 	g := makeGrowing(t, t.TempDir(), 1, 3)
 	g.heartbeat = testHeartbeat / 3
 	var deaf atomic.Bool // n1 stores no second configuration
@@ -311,15 +317,16 @@ func (l onlyFirstConf) StoreLogs(logs []*raft.Log) error {
 
 // TestRejoinWithoutAnything lets a node come back whose disk was replaced. Its term and vote are
 // lost too.
-func TestRejoinWithoutAnything(t *testing.T) {
-	t.Parallel()
-	g := steadyGrowing(t, 3, 3)
+func TestRejoinWithoutAnything(t *testing.T) { simtest.Run(t, testRejoinWithoutAnything) }
+
+func testRejoinWithoutAnything(t *testing.T) {
+	g := newGrowing(t, 3, 3)
 	g.publish("a")
 	g.agree("a")
 	g.leadAt("n1")
 	g.kill("n3")
 	n3 := g.nodes["n3"]
-	if err := errors.Join(os.RemoveAll(n3.dir), os.Remove(n3.dir+"-stable.db")); err != nil {
+	if err := errors.Join(os.RemoveAll(n3.dir), os.Remove(n3.stablePath())); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := g.lead().group.Invite(soon(t), "n3"); err == nil || errors.Is(err, ErrNotLeader) {

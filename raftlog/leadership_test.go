@@ -12,10 +12,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
-func TestBarrier(t *testing.T) {
-	t.Parallel()
+func TestBarrier(t *testing.T) { simtest.Run(t, testBarrier) }
+
+func testBarrier(t *testing.T) {
 	c := ruledCluster(t, 3)
 	c.publish("a")
 	leader := c.leader()
@@ -35,12 +38,10 @@ func TestBarrier(t *testing.T) {
 	leader.machine.gate.shut()
 	busy := leader.group.Propose([]byte("b"))
 	c.await("the machine to be busy", leader.machine.gate.holds)
-	var coming, done sync.WaitGroup
+	var done sync.WaitGroup
 	var early atomic.Int32
-	coming.Add(callers)
 	for range callers {
 		done.Go(func() {
-			coming.Done()
 			if err := leader.group.Barrier(soon(t)); err != nil {
 				t.Errorf("Barrier = %v", err)
 			}
@@ -49,8 +50,7 @@ func TestBarrier(t *testing.T) {
 			}
 		})
 	}
-	coming.Wait()
-	c.await("the first caller's entry", func() bool { return leader.group.Status().Last > before+1 })
+	synctest.Wait()
 	leader.machine.gate.open()
 	done.Wait()
 	if _, err := busy.Wait(soon(t)); err != nil {
@@ -59,9 +59,8 @@ func TestBarrier(t *testing.T) {
 	if n := early.Load(); n > 0 {
 		t.Errorf("%d barriers returned before the committed entry was applied", n)
 	}
-	// Callers that were late to call Barrier may need a few more entries.
-	if grown := leader.group.Status().Last - before - 1; grown < 1 || grown > callers/4 {
-		t.Errorf("%d callers added %d entries", callers, grown)
+	if grown := leader.group.Status().Last - before - 1; grown != 2 {
+		t.Errorf("%d callers added %d entries, want one for the first caller and one for the others", callers, grown)
 	}
 	if err := leader.group.Confirm(soon(t)); err != nil {
 		t.Errorf("Confirm = %v", err)
@@ -122,7 +121,10 @@ func TestSharedBarrier(t *testing.T) {
 // TestConfirmWaitsForTheFirstCommit checks that Confirm waits until a new leader has applied
 // everything that earlier leaders committed. A majority may answer before that.
 func TestConfirmWaitsForTheFirstCommit(t *testing.T) {
-	t.Parallel()
+	simtest.Run(t, testConfirmWaitsForTheFirstCommit)
+}
+
+func testConfirmWaitsForTheFirstCommit(t *testing.T) {
 	c := ruledCluster(t, 3)
 	c.handTo("n1")
 	heir := c.nodes["n2"]
@@ -150,7 +152,10 @@ func TestConfirmWaitsForTheFirstCommit(t *testing.T) {
 // TestConfirmSeesThatATermHasPassed checks that a confirmation does not outlive its term. Here n1
 // loses leadership and wins it back before its group notices.
 func TestConfirmSeesThatATermHasPassed(t *testing.T) {
-	t.Parallel()
+	simtest.Run(t, testConfirmSeesThatATermHasPassed)
+}
+
+func testConfirmSeesThatATermHasPassed(t *testing.T) {
 	c := ruledCluster(t, 3)
 	c.handTo("n2")
 	n1 := c.nodes["n1"]
@@ -194,13 +199,14 @@ func TestConfirmSeesThatATermHasPassed(t *testing.T) {
 
 // TestLastContactAtStart checks that LastContact begins with the start of the replica. A replica
 // that has just started has not been without a leader for long.
-func TestLastContactAtStart(t *testing.T) {
-	t.Parallel()
+func TestLastContactAtStart(t *testing.T) { simtest.Run(t, testLastContactAtStart) }
+
+func testLastContactAtStart(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	t.Cleanup(c.end)
 	began := time.Now()
 	n := c.open("n1") // alone, so it finds no leader
-	if last := n.group.LastContact(); last.Before(began) || last.After(time.Now()) {
+	if last := n.group.LastContact(); !last.Equal(began) {
 		t.Errorf("LastContact = %v, but the replica began at %v", last, began)
 	}
 }
@@ -214,19 +220,25 @@ func TestQuestionsOfAnIsolatedLeader(t *testing.T) {
 		"Barrier": (*Group).Barrier,
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, 3)
-			leader := c.leader()
-			c.isolate(leader.name)
-			err := within(t, patience, name, func() error { return ask(leader.group, context.Background()) })
-			if !errors.Is(err, ErrNotLeader) {
-				t.Errorf("%s = %v, want ErrNotLeader", name, err)
-			}
+			simtest.Run(t, func(t *testing.T) {
+				c := newCluster(t, 3)
+				leader := c.leader()
+				c.isolate(leader.name)
+				var err error
+				c.takes(name, 0, leader.group.raftConfig().LeaderLeaseTimeout+10*time.Millisecond, func() { // Raft checks the lease at most every 10 ms.
+					err = within(t, patience, name, func() error { return ask(leader.group, context.Background()) })
+				})
+				if !errors.Is(err, ErrNotLeader) {
+					t.Errorf("%s = %v, want ErrNotLeader", name, err)
+				}
+			})
 		})
 	}
 }
 
-func TestTransfer(t *testing.T) {
-	t.Parallel()
+func TestTransfer(t *testing.T) { simtest.Run(t, testTransfer) }
+
+func testTransfer(t *testing.T) {
 	c := ruledCluster(t, 3)
 	c.publish("a")
 	for _, name := range []string{"n3", "n1"} {
@@ -258,8 +270,9 @@ func TestTransfer(t *testing.T) {
 	c.agree("b")
 }
 
-func TestTransferWithANodeAway(t *testing.T) {
-	t.Parallel()
+func TestTransferWithANodeAway(t *testing.T) { simtest.Run(t, testTransferWithANodeAway) }
+
+func testTransferWithANodeAway(t *testing.T) {
 	c := ruledCluster(t, 3)
 	for i, away := range c.names {
 		leader := c.handTo(c.names[(i+1)%len(c.names)])
@@ -288,7 +301,10 @@ func TestTransferWithANodeAway(t *testing.T) {
 // TestTransferPassesOverANodeThatDiedInSilence checks that Transfer does not choose a dead node.
 // Raft itself would accept a node that died after the last write.
 func TestTransferPassesOverANodeThatDiedInSilence(t *testing.T) {
-	t.Parallel()
+	simtest.Run(t, testTransferPassesOverANodeThatDiedInSilence)
+}
+
+func testTransferPassesOverANodeThatDiedInSilence(t *testing.T) {
 	c := ruledCluster(t, 3)
 	leader := c.handTo("n3")
 	c.publish("a")
@@ -344,46 +360,26 @@ func TestStuckTransferObserve(t *testing.T) {
 // TestStuckTransferIsOvercome checks that a leader recovers from raft's bug #696: after two
 // transfers to a peer whose replication is blocked, raft refuses proposals forever. Group.Transfer
 // avoids this, so the test calls raft directly.
-func TestStuckTransferIsOvercome(t *testing.T) {
-	t.Parallel()
-	for range 5 {
-		if overcomeStuckTransfer(t) {
-			return
-		}
-	}
-	t.Error("every leader lost its leadership before raft was restarted")
-}
+func TestStuckTransferIsOvercome(t *testing.T) { simtest.Run(t, testStuckTransferIsOvercome) }
 
-// overcomeStuckTransfer returns false if the leader lost its leadership too early, as it does when the machine stands
-// still. That ends a stuck transfer, too, and shows nothing.
-func overcomeStuckTransfer(t *testing.T) bool {
-	c := steadyCluster(t, 3)
+func testStuckTransferIsOvercome(t *testing.T) {
+	c := newCluster(t, 3)
 	leader := c.handTo("n1")
 	inst := leader.group.instance()
-	term := inst.raft.CurrentTerm()
-	unseated := func() bool { return inst.raft.State() != raft.Leader || inst.raft.CurrentTerm() != term }
 	c.publish("before")
 	c.kill("n3")
 	c.publish("n3 lags")
-	c.await("n3 to be waited for", func() bool { return c.net.waitingAt("n1") > 0 || unseated() })
-	for tried := 0; tried < 2 && !unseated(); {
-		err := inst.raft.LeadershipTransferToServer("n3", "n3").Error()
-		if err == nil && !unseated() {
-			t.Fatal("leadership was transferred to a dead node")
+	c.await("n3 to be waited for", func() bool { return c.net.waitingAt("n1") > 0 })
+	for range 2 {
+		if err := inst.raft.LeadershipTransferToServer("n3", "n3").Error(); err == nil || errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+			t.Fatalf("a transfer to a dead node = %v, want a timeout", err)
 		}
-		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) { // the previous transfer may just be ending
-			tried++
-		}
+		synctest.Wait() // Raft answers before it has ended the transfer.
 	}
-	if _, err := leader.group.Propose([]byte("refused")).Wait(soon(t)); unseated() {
-		return false
-	} else if !errors.Is(err, ErrTransferring) {
+	if _, err := leader.group.Propose([]byte("refused")).Wait(soon(t)); !errors.Is(err, ErrTransferring) {
 		t.Fatalf("the transfer is not stuck: a proposal got %v", err)
 	}
 	c.publish("after")
-	if leader.group.instance() == inst && unseated() {
-		return false
-	}
 	c.await("raft to be restarted", func() bool { return leader.group.instance() != inst && leader.group.instance() != nil })
 	c.open("n3")
 	for _, data := range c.agree("after") {
@@ -391,13 +387,13 @@ func overcomeStuckTransfer(t *testing.T) bool {
 			t.Error("a proposal that got ErrTransferring was applied")
 		}
 	}
-	return true
 }
 
 // TestRestartUnderLoad restarts raft under load. The machine must not notice, and every proposal
 // must be answered.
-func TestRestartUnderLoad(t *testing.T) {
-	t.Parallel()
+func TestRestartUnderLoad(t *testing.T) { simtest.Run(t, testRestartUnderLoad) }
+
+func testRestartUnderLoad(t *testing.T) {
 	c := newCluster(t, 3)
 	stop := make(chan struct{})
 	answered := make(chan map[string]error, 1)
@@ -406,6 +402,7 @@ func TestRestartUnderLoad(t *testing.T) {
 		for i := 0; !isClosed(stop); i++ {
 			data := fmt.Sprintf("m%d", i)
 			_, all[data] = c.publishWithin(patience, data)
+			time.Sleep(time.Millisecond)
 		}
 		answered <- all
 	}()
@@ -439,8 +436,11 @@ func TestRestartUnderLoad(t *testing.T) {
 // TestLeaderChangedIsCalledFromOneGoroutineAtATime checks that the old raft's last call ends before
 // the new raft's first call begins. The harness reports calls that overlap.
 func TestLeaderChangedIsCalledFromOneGoroutineAtATime(t *testing.T) {
-	t.Parallel()
-	c := steadyCluster(t, 3)
+	simtest.Run(t, testLeaderChangedIsCalledFromOneGoroutineAtATime)
+}
+
+func testLeaderChangedIsCalledFromOneGoroutineAtATime(t *testing.T) {
+	c := newCluster(t, 3)
 	c.handTo("n2")
 	n1 := c.nodes["n1"]
 	n1.roles.shut()

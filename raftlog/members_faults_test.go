@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"slices"
 	"strings"
@@ -11,35 +12,20 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"pgregory.net/rapid"
 )
 
 // TestRandomMembers changes the members of a group while its nodes are killed, cut off and refused
 // space, and entries are published. Each acknowledged entry is applied exactly once, a refused one
 // never. All nodes that ever apply an entry apply the same one, and no term has two leaders.
-func TestRandomMembers(t *testing.T) {
+func TestRandomMembers(t *testing.T) { randomMembers(t, 12) }
+
+func randomMembers(t *testing.T, histories int) {
 	t.Parallel()
-	end := time.Now().Add(faultsBudget)
-	histories, all := 0, tally{}
-	rapid.Check(t, func(t *rapid.T) {
-		steps := rapid.SliceOfN(rapid.SampledFrom(memberFaults), 6, 14).Draw(t, "steps")
-		who := rapid.SliceOfN(rapid.IntRange(0, 4), len(steps), len(steps)).Draw(t, "who")
-		if histories >= leastHistories && all.acked >= 3*histories && all.changes > 0 && time.Now().After(end) {
-			return
-		}
-		histories++
-		dir, err := os.MkdirTemp("", "raftlog-members")
-		if err != nil {
-			t.Fatalf("%v", err)
-		}
-		defer os.RemoveAll(dir)
-		runMembers(t, dir, steps, who, &all)
-	})
-	if histories < leastHistories || all.acked < 3*histories || all.changes == 0 {
-		t.Errorf("too little has happened in %v", faultsBudget)
+	var all tally
+	eachHistory(t, histories, func(t *testing.T) { runMembers(t, &all) })
+	if all.acked < 3*histories || all.changes == 0 {
+		t.Errorf("too little has happened in %d histories: %+v", histories, all)
 	}
-	t.Logf("%d histories, %+v", histories, all)
 }
 
 // tally counts what has happened in all histories.
@@ -97,8 +83,9 @@ func (h *memberHistory) same(e Entry) error {
 }
 
 // runMembers runs one history.
-func runMembers(t *rapid.T, dir string, steps []string, who []int, all *tally) {
-	g := makeGrowing(t, dir, 3, 5)
+func runMembers(t *testing.T, all *tally) {
+	t.Log("a history begins")
+	g := makeGrowing(t, t.TempDir(), 3, 5)
 	h := &memberHistory{growing: g, history: history{answers: map[string]error{}}, full: map[string]*atomic.Bool{}, leaders: map[Term]string{}, applied: map[Index]string{}}
 	for _, name := range g.names {
 		h.full[name] = &atomic.Bool{}
@@ -107,8 +94,10 @@ func runMembers(t *rapid.T, dir string, steps []string, who []int, all *tally) {
 	g.more, g.check = h.configure, h.same
 	defer g.end()
 	g.found()
-	for i, step := range steps {
-		if h.run(step, who[i]) {
+	for i := range 6 + rand.IntN(9) {
+		step, who := memberFaults[rand.IntN(len(memberFaults))], rand.IntN(len(g.names))
+		t.Log(step, g.names[who])
+		if h.run(step, who) {
 			all.changes++
 		}
 		h.burst(g.cluster, fmt.Sprintf("%d-%s%s", i, step, strings.Repeat(".", smallSegment/6)))

@@ -7,9 +7,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // growing is a cluster whose members change. Some nodes found the group, the others can join it.
@@ -28,21 +31,11 @@ func newGrowing(t *testing.T, founders, nodes int) *growing {
 	return g
 }
 
-// ruledGrowing is a growing ruledCluster, steadyGrowing a growing steadyCluster.
+// ruledGrowing is a growing ruledCluster.
 func ruledGrowing(t *testing.T, founders, nodes int) *growing {
 	t.Helper()
-	return growingAt(t, ruledHeartbeat, founders, nodes)
-}
-
-func steadyGrowing(t *testing.T, founders, nodes int) *growing {
-	t.Helper()
-	return growingAt(t, steadyHeartbeat, founders, nodes)
-}
-
-func growingAt(t *testing.T, heartbeat time.Duration, founders, nodes int) *growing {
-	t.Helper()
 	g := makeGrowing(t, t.TempDir(), founders, nodes)
-	g.heartbeat = heartbeat
+	g.heartbeat = ruledHeartbeat
 	t.Cleanup(g.end)
 	g.found()
 	return g
@@ -68,7 +61,7 @@ func newRefusing(t *testing.T, heartbeat time.Duration) (*growing, *refusals) {
 	return g, refuse
 }
 
-func makeGrowing(t tester, dir string, founders, nodes int) *growing {
+func makeGrowing(t testing.TB, dir string, founders, nodes int) *growing {
 	g := &growing{cluster: makeCluster(t, dir, nodes), joined: map[string]bool{}}
 	g.founders = g.names[:founders]
 	g.change = func(cfg *Config) {
@@ -87,7 +80,7 @@ func (g *growing) found() {
 	for _, name := range g.founders {
 		g.open(name)
 	}
-	if g.heartbeat >= steadyHeartbeat {
+	if g.heartbeat == ruledHeartbeat {
 		g.crown()
 	}
 	g.lead()
@@ -150,7 +143,7 @@ func (g *growing) join(name string) *node {
 // offline calls f with the stable store of a node that does not run.
 func (g *growing) offline(name string, f func(*StableStore) error) {
 	g.t.Helper()
-	stable, err := OpenStable(g.nodes[name].dir + "-stable.db")
+	stable, err := g.nodes[name].openStable()
 	if err == nil {
 		err = errors.Join(f(stable), stable.Close())
 	}
@@ -197,8 +190,9 @@ func (g *growing) step(step Step, name string) Index {
 }
 
 // TestMembersChange lets a group of one grow to three nodes, and move to others while it is used.
-func TestMembersChange(t *testing.T) {
-	t.Parallel()
+func TestMembersChange(t *testing.T) { simtest.Run(t, testMembersChange) }
+
+func testMembersChange(t *testing.T) {
 	g := newGrowing(t, 1, 5)
 	g.publish("first")
 	if m := g.lead().group.Members(); m.Index != 1 || !slices.Equal(m.Voters, []string{"n1"}) || m.Nonvoters != nil {
@@ -246,29 +240,28 @@ func TestMembersChange(t *testing.T) {
 }
 
 // TestRemovedNodeKnows checks that a node learns that it has left. Raft may end the replication before
-// the node has the entry, if another request is on its way. Then the node comes back for another try.
-func TestRemovedNodeKnows(t *testing.T) {
-	t.Parallel()
+// the node has the entry, if another request is on its way, so the test removes the node from an idle group.
+func TestRemovedNodeKnows(t *testing.T) { simtest.Run(t, testRemovedNodeKnows) }
+
+func testRemovedNodeKnows(t *testing.T) {
 	g := newGrowing(t, 3, 3)
 	n3 := g.nodes["n3"]
-	for range 5 {
-		g.leadAt("n1")
-		g.publish("a")
-		g.await("a at n3", func() bool { return n3.machine.has("a") })
-		index := g.step(Remove, "n3")
-		if g.events.until(5*g.heartbeat, func() bool { m := n3.group.Members(); return m.Index == index && !m.has("n3") }) {
-			return
-		}
-		g.leave("n3")
-		g.join("n3")
-		g.step(AddNonvoter, "n3")
+	g.leadAt("n1")
+	g.publish("a")
+	g.agree("a")
+	synctest.Wait()
+	index := g.step(Remove, "n3")
+	time.Sleep(pushPause)
+	synctest.Wait()
+	if m := n3.group.Members(); m.Index != index || m.has("n3") {
+		t.Errorf("n3 has not learned that it left at entry %d: %+v, %+v", index, m, n3.group.Status())
 	}
-	t.Error("n3 does not learn that it has left")
 }
 
 // TestChangeIsRefused checks the steps that make no sense, or would endanger the group now.
-func TestChangeIsRefused(t *testing.T) {
-	t.Parallel()
+func TestChangeIsRefused(t *testing.T) { simtest.Run(t, testChangeIsRefused) }
+
+func testChangeIsRefused(t *testing.T) {
 	g := ruledGrowing(t, 3, 5)
 	g.publish("a")
 	l := g.leadAt("n1")
@@ -310,8 +303,9 @@ func TestChangeIsRefused(t *testing.T) {
 // TestUncommittedMembers checks that Members is the committed configuration, though the leader
 // already goes by the new one. A change whose ctx ends may still happen, and a second one has to
 // wait.
-func TestUncommittedMembers(t *testing.T) {
-	t.Parallel()
+func TestUncommittedMembers(t *testing.T) { simtest.Run(t, testUncommittedMembers) }
+
+func testUncommittedMembers(t *testing.T) {
 	g, refuse := newRefusing(t, ruledHeartbeat)
 	l := g.nodes["n1"]
 	before := l.group.Members()
@@ -372,7 +366,10 @@ func (l refusingLog) StoreLogs(logs []*raft.Log) error {
 // could not write. Otherwise n1 would believe that it has removed n3. If it then removed n2 too, it
 // would be alone, and commit entries that the others know nothing of.
 func TestRefusedChangeDoesNotSplitTheGroup(t *testing.T) {
-	t.Parallel()
+	simtest.Run(t, testRefusedChangeDoesNotSplitTheGroup)
+}
+
+func testRefusedChangeDoesNotSplitTheGroup(t *testing.T) {
 	g, refuse := newRefusing(t, testHeartbeat)
 	l := g.nodes["n1"]
 	seen := l.group.Members().Index
@@ -400,8 +397,9 @@ func TestRefusedChangeDoesNotSplitTheGroup(t *testing.T) {
 
 // TestChangeNamesWhatItChanges starts two changes at once, both from the same configuration. Raft
 // takes the second when the first is committed, and must refuse it.
-func TestChangeNamesWhatItChanges(t *testing.T) {
-	t.Parallel()
+func TestChangeNamesWhatItChanges(t *testing.T) { simtest.Run(t, testChangeNamesWhatItChanges) }
+
+func testChangeNamesWhatItChanges(t *testing.T) {
 	g, refuse := newRefusing(t, ruledHeartbeat)
 	l := g.nodes["n1"]
 	seen := l.group.Members().Index
@@ -434,8 +432,9 @@ func TestChangeNamesWhatItChanges(t *testing.T) {
 
 // TestNoChangeBeforeTheFirstCommit checks that a new leader changes nothing before it has applied
 // what its predecessors committed: that may be another change.
-func TestNoChangeBeforeTheFirstCommit(t *testing.T) {
-	t.Parallel()
+func TestNoChangeBeforeTheFirstCommit(t *testing.T) { simtest.Run(t, testNoChangeBeforeTheFirstCommit) }
+
+func testNoChangeBeforeTheFirstCommit(t *testing.T) {
 	g := ruledGrowing(t, 3, 4)
 	g.publish("a")
 	g.agree("a")
@@ -463,9 +462,10 @@ func TestNoChangeBeforeTheFirstCommit(t *testing.T) {
 
 // TestDemotedLeaderLivesOn checks that raft does not shut down when its node loses its vote while it
 // leads. Change never does that.
-func TestDemotedLeaderLivesOn(t *testing.T) {
-	t.Parallel()
-	g := steadyGrowing(t, 3, 3)
+func TestDemotedLeaderLivesOn(t *testing.T) { simtest.Run(t, testDemotedLeaderLivesOn) }
+
+func testDemotedLeaderLivesOn(t *testing.T) {
+	g := newGrowing(t, 3, 3)
 	g.publish("a")
 	l := g.leadAt("n1")
 	if err := l.group.instance().raft.DemoteVoter("n1", 0, patience).Error(); err != nil {
@@ -489,8 +489,9 @@ func TestDemotedLeaderLivesOn(t *testing.T) {
 }
 
 // TestNothingIsLeftOfARemovedNode removes a dead node. What the leader has kept for it must end.
-func TestNothingIsLeftOfARemovedNode(t *testing.T) {
-	t.Parallel()
+func TestNothingIsLeftOfARemovedNode(t *testing.T) { simtest.Run(t, testNothingIsLeftOfARemovedNode) }
+
+func testNothingIsLeftOfARemovedNode(t *testing.T) {
 	g := ruledGrowing(t, 3, 3)
 	g.leadAt("n1")
 	g.publish("a")
@@ -522,8 +523,9 @@ func TestNothingIsLeftOfARemovedNode(t *testing.T) {
 
 // TestRemovedWhileAway removes a node that is cut off. When it is back it does not know that it has
 // left, and asks for votes for ever. That must disturb nobody.
-func TestRemovedWhileAway(t *testing.T) {
-	t.Parallel()
+func TestRemovedWhileAway(t *testing.T) { simtest.Run(t, testRemovedWhileAway) }
+
+func testRemovedWhileAway(t *testing.T) {
 	g := newGrowing(t, 3, 3)
 	g.leadAt("n1")
 	g.publish("a")
@@ -545,8 +547,9 @@ func TestRemovedWhileAway(t *testing.T) {
 
 // TestNewVoterCanLead lets the leader die when only it and a new voter know of the new vote. The
 // old voter cannot lead, because it counts on the dead one, and so has to vote for the new one.
-func TestNewVoterCanLead(t *testing.T) {
-	t.Parallel()
+func TestNewVoterCanLead(t *testing.T) { simtest.Run(t, testNewVoterCanLead) }
+
+func testNewVoterCanLead(t *testing.T) {
 	g, refuse := newRefusing(t, testHeartbeat)
 	g.step(Remove, "n3")
 	g.join("n4")

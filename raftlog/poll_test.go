@@ -5,21 +5,23 @@ import (
 	"errors"
 	"slices"
 	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 func withNonvoter(t *testing.T) *cluster {
 	t.Helper()
 	c := makeCluster(t, t.TempDir(), 4)
 	c.change = func(cfg *Config) { cfg.Voters, cfg.Nonvoters = []string{"n1", "n2", "n3"}, []string{"n4"} }
-	c.heartbeat = steadyHeartbeat
 	c.start(t)
 	c.crown()
 	return c
 }
 
 // TestConfirmCountsVoters checks that Confirm ignores the answers of nonvoters.
-func TestConfirmCountsVoters(t *testing.T) {
-	t.Parallel()
+func TestConfirmCountsVoters(t *testing.T) { simtest.Run(t, testConfirmCountsVoters) }
+
+func testConfirmCountsVoters(t *testing.T) {
 	c := withNonvoter(t)
 	leader := c.leader()
 	c.isolate("n4")
@@ -41,8 +43,9 @@ func TestConfirmCountsVoters(t *testing.T) {
 }
 
 // TestTransferToVoters checks that a nonvoter never gets leadership, whether it is named or not.
-func TestTransferToVoters(t *testing.T) {
-	t.Parallel()
+func TestTransferToVoters(t *testing.T) { simtest.Run(t, testTransferToVoters) }
+
+func testTransferToVoters(t *testing.T) {
 	c := withNonvoter(t)
 	leader := c.leader()
 	if st := leader.group.Status(); !slices.Equal(st.Voters, []string{"n1", "n2", "n3"}) || !slices.Equal(st.Nonvoters, []string{"n4"}) || !st.Voter {

@@ -3,12 +3,15 @@ package raftlog
 import (
 	"context"
 	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestPrepare checks that a replica that is about to lead connects to the other voters, and that
 // nothing else changes.
-func TestPrepare(t *testing.T) {
-	t.Parallel()
+func TestPrepare(t *testing.T) { simtest.Run(t, testPrepare) }
+
+func testPrepare(t *testing.T) {
 	c := ruledCluster(t, 3)
 	c.publish("a")
 	c.agree("a")
@@ -41,8 +44,9 @@ func TestPrepare(t *testing.T) {
 }
 
 // TestAwaitLeader checks that AwaitLeader returns when there is a leader or when its context ends.
-func TestAwaitLeader(t *testing.T) {
-	t.Parallel()
+func TestAwaitLeader(t *testing.T) { simtest.Run(t, testAwaitLeader) }
+
+func testAwaitLeader(t *testing.T) {
 	c := newCluster(t, 3)
 	c.publish("a")
 	leader := c.leader()
@@ -65,8 +69,9 @@ func TestAwaitLeader(t *testing.T) {
 
 // TestNoTaskAfterTheEnd checks that calls from outside start no task in a group that is closing or
 // was restarted. Close and restart may already be waiting for the last task.
-func TestNoTaskAfterTheEnd(t *testing.T) {
-	t.Parallel()
+func TestNoTaskAfterTheEnd(t *testing.T) { simtest.Run(t, testNoTaskAfterTheEnd) }
+
+func testNoTaskAfterTheEnd(t *testing.T) {
 	c := ruledCluster(t, 3)
 	c.publish("a")
 	heir := c.others(c.leader())[0].group

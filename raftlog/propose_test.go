@@ -9,10 +9,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 func TestProposalsAreAppliedInOrderEverywhere(t *testing.T) {
-	t.Parallel()
+	simtest.Run(t, testProposalsAreAppliedInOrderEverywhere)
+}
+
+func testProposalsAreAppliedInOrderEverywhere(t *testing.T) {
 	c := ruledCluster(t, 3)
 	leader := c.handTo("n2")
 	var proposals []*Proposal
@@ -47,8 +52,9 @@ func TestProposalsAreAppliedInOrderEverywhere(t *testing.T) {
 	}
 }
 
-func TestRestartKeepsEverything(t *testing.T) {
-	t.Parallel()
+func TestRestartKeepsEverything(t *testing.T) { simtest.Run(t, testRestartKeepsEverything) }
+
+func testRestartKeepsEverything(t *testing.T) {
 	c := newCluster(t, 3)
 	var want []string
 	for i := range 20 {
@@ -69,8 +75,9 @@ func TestRestartKeepsEverything(t *testing.T) {
 	}
 }
 
-func TestOneNodeAlone(t *testing.T) {
-	t.Parallel()
+func TestOneNodeAlone(t *testing.T) { simtest.Run(t, testOneNodeAlone) }
+
+func testOneNodeAlone(t *testing.T) {
 	c := newCluster(t, 1)
 	c.publish("a")
 	c.kill("n1")
@@ -83,12 +90,13 @@ func TestOneNodeAlone(t *testing.T) {
 
 // TestHalfBootstrapIsDoneAgain starts a replica after a power cut between the two writes of its
 // bootstrap.
-func TestHalfBootstrapIsDoneAgain(t *testing.T) {
-	t.Parallel()
+func TestHalfBootstrapIsDoneAgain(t *testing.T) { simtest.Run(t, testHalfBootstrapIsDoneAgain) }
+
+func testHalfBootstrapIsDoneAgain(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 1)
 	t.Cleanup(c.end)
 	n := c.nodes["n1"]
-	stable, err := OpenStable(n.dir + "-stable.db")
+	stable, err := n.openStable()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +111,10 @@ func TestHalfBootstrapIsDoneAgain(t *testing.T) {
 }
 
 func TestProposalsOfAnIsolatedLeaderAreUnknown(t *testing.T) {
-	t.Parallel()
+	simtest.Run(t, testProposalsOfAnIsolatedLeaderAreUnknown)
+}
+
+func testProposalsOfAnIsolatedLeaderAreUnknown(t *testing.T) {
 	c := newCluster(t, 3)
 	c.publish("before")
 	leader := c.leader()
@@ -122,8 +133,9 @@ func TestProposalsOfAnIsolatedLeaderAreUnknown(t *testing.T) {
 	}
 }
 
-func TestWaitEndsWithItsContext(t *testing.T) {
-	t.Parallel()
+func TestWaitEndsWithItsContext(t *testing.T) { simtest.Run(t, testWaitEndsWithItsContext) }
+
+func testWaitEndsWithItsContext(t *testing.T) {
 	c := ruledCluster(t, 1)
 	n := c.leader()
 	n.machine.gate.shut()
@@ -149,35 +161,37 @@ func TestWaitEndsWithTheGroup(t *testing.T) {
 		"restart": func(g *Group) { g.restart() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, 1)
-			n := c.leader()
-			n.machine.gate.shut()
-			first := n.group.Propose([]byte("first"))
-			c.await("the machine to be busy", n.machine.gate.holds)
-			second := n.group.Propose([]byte("second"))
-			ended := make(chan struct{})
-			go func() { defer close(ended); end(n.group) }()
-			for _, p := range []*Proposal{first, second} {
-				err := within(t, patience, "Wait", func() error { _, err := p.Wait(context.Background()); return err })
-				if !errors.Is(err, ErrUnknown) {
-					t.Errorf("Wait = %v, want ErrUnknown", err)
+			simtest.Run(t, func(t *testing.T) {
+				c := newCluster(t, 1)
+				n := c.leader()
+				n.machine.gate.shut()
+				first := n.group.Propose([]byte("first"))
+				c.await("the machine to be busy", n.machine.gate.holds)
+				second := n.group.Propose([]byte("second"))
+				ended := make(chan struct{})
+				go func() { defer close(ended); end(n.group) }()
+				for _, p := range []*Proposal{first, second} {
+					err := within(t, patience, "Wait", func() error { _, err := p.Wait(context.Background()); return err })
+					if !errors.Is(err, ErrUnknown) {
+						t.Errorf("Wait = %v, want ErrUnknown", err)
+					}
 				}
-			}
-			if isClosed(ended) {
-				t.Error("the group did not wait for the machine")
-			}
-			n.machine.gate.open()
-			within(t, patience, name, func() struct{} { return <-ended })
-			if name == "Close" {
-				if _, err := n.group.Propose([]byte("late")).Wait(soon(t)); !errors.Is(err, ErrClosed) {
-					t.Errorf("after Close a proposal was answered %v, want ErrClosed", err)
+				if isClosed(ended) {
+					t.Error("the group did not wait for the machine")
 				}
-				return
-			}
-			c.publish("third")
-			if got := n.machine.seen(); !slices.Equal(got, []string{"first", "second", "third"}) {
-				t.Errorf("applied %q", got)
-			}
+				n.machine.gate.open()
+				within(t, patience, name, func() struct{} { return <-ended })
+				if name == "Close" {
+					if _, err := n.group.Propose([]byte("late")).Wait(soon(t)); !errors.Is(err, ErrClosed) {
+						t.Errorf("after Close a proposal was answered %v, want ErrClosed", err)
+					}
+					return
+				}
+				c.publish("third")
+				if got := n.machine.seen(); !slices.Equal(got, []string{"first", "second", "third"}) {
+					t.Errorf("applied %q", got)
+				}
+			})
 		})
 	}
 }
@@ -199,20 +213,22 @@ func TestAwaitEndsWithoutAnAnswer(t *testing.T) {
 		{name: "Close", end: func(c *cluster, n *node, _ func()) { c.kill(n.name) }, want: ErrClosed},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			c := newCluster(t, 1)
-			n := c.leader()
-			ctx, cancel := context.WithCancel(context.Background())
-			defer cancel()
-			never := make(silence)
-			defer close(never)
-			asked, answer := make(chan struct{}), make(chan error, 1)
-			ask := func(*raft.Raft) raft.Future { close(asked); return never }
-			go func(g *Group) { answer <- g.await(ctx, g.instance(), ask) }(n.group)
-			<-asked
-			tt.end(c, n, cancel)
-			if err := within(t, patience, "await", func() error { return <-answer }); !errors.Is(err, tt.want) {
-				t.Errorf("await = %v, want %v", err, tt.want)
-			}
+			simtest.Run(t, func(t *testing.T) {
+				c := newCluster(t, 1)
+				n := c.leader()
+				ctx, cancel := context.WithCancel(context.Background())
+				defer cancel()
+				never := make(silence)
+				defer close(never)
+				asked, answer := make(chan struct{}), make(chan error, 1)
+				ask := func(*raft.Raft) raft.Future { close(asked); return never }
+				go func(g *Group) { answer <- g.await(ctx, g.instance(), ask) }(n.group)
+				<-asked
+				tt.end(c, n, cancel)
+				if err := within(t, patience, "await", func() error { return <-answer }); !errors.Is(err, tt.want) {
+					t.Errorf("await = %v, want %v", err, tt.want)
+				}
+			})
 		})
 	}
 }
@@ -220,7 +236,10 @@ func TestAwaitEndsWithoutAnAnswer(t *testing.T) {
 // TestCloseDoesNotWaitForAHangingPeer closes a leader while a follower's disk hangs, and with it
 // every request to that follower. The requests have no time limit of their own here.
 func TestCloseDoesNotWaitForAHangingPeer(t *testing.T) {
-	t.Parallel()
+	simtest.Run(t, testCloseDoesNotWaitForAHangingPeer)
+}
+
+func testCloseDoesNotWaitForAHangingPeer(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	c.change = func(cfg *Config) { cfg.stillFor = time.Hour }
 	t.Cleanup(c.end)
@@ -228,9 +247,7 @@ func TestCloseDoesNotWaitForAHangingPeer(t *testing.T) {
 		c.open(name)
 	}
 	leader := c.handTo("n1")
-	disk := &c.nodes["n2"].group.store.mu
-	disk.Lock()
-	defer disk.Unlock()
+	c.nodes["n2"].disk.shut()
 	c.publish("a")
 	c.await("n2 to hang", func() bool { return time.Since(c.nodes["n2"].group.LastContact()) > testHeartbeat })
 	if err := within(t, patience, "Close", leader.group.Close); err != nil { // its connections stay open

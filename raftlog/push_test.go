@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // shuffle delivers pushes badly: it drops some, and delivers others late, out of order or twice,
@@ -69,30 +71,22 @@ func newPushCluster(t *testing.T, carry func(from, to string, deliver func())) *
 
 // TestPushTellsOfALoneMessage checks that a push announces the commit of a message that no other
 // message follows.
-func TestPushTellsOfALoneMessage(t *testing.T) {
-	t.Parallel()
+func TestPushTellsOfALoneMessage(t *testing.T) { simtest.Run(t, testPushTellsOfALoneMessage) }
+
+func testPushTellsOfALoneMessage(t *testing.T) {
 	c := ruledPushCluster(t, nil)
-	var late []time.Duration
 	for i := range 21 {
 		data := fmt.Sprintf("lone %d", i)
 		c.publish(data)
-		acked := time.Now()
-		for _, n := range c.alive() {
-			c.await(data+" at "+n.name, func() bool { return n.machine.has(data) })
-		}
-		late = append(late, time.Since(acked))
-	}
-	slices.Sort(late)
-	t.Logf("both followers applied a message after %v (median), %v (longest)", late[len(late)/2], late[len(late)-1])
-	if least := late[0]; least > 500*time.Millisecond { // a busy machine delays some messages, but not all
-		t.Errorf("every message was late by %v or more", least)
+		c.takes("the push of "+data, 0, pushPause, func() { c.agree(data) })
 	}
 }
 
 // TestPushTellsOfEarlierTerms checks that followers learn which entries were committed in earlier
 // terms, even if only the new leader knows it. The push of its first entry covers them.
-func TestPushTellsOfEarlierTerms(t *testing.T) {
-	t.Parallel()
+func TestPushTellsOfEarlierTerms(t *testing.T) { simtest.Run(t, testPushTellsOfEarlierTerms) }
+
+func testPushTellsOfEarlierTerms(t *testing.T) {
 	drop := func(string, string, func()) {}
 	var mu sync.Mutex
 	carry := drop
@@ -118,8 +112,9 @@ func TestPushTellsOfEarlierTerms(t *testing.T) {
 }
 
 // TestStalePushes checks that pushes of earlier terms change nothing: no leader, no term, no entry.
-func TestStalePushes(t *testing.T) {
-	t.Parallel()
+func TestStalePushes(t *testing.T) { simtest.Run(t, testStalePushes) }
+
+func testStalePushes(t *testing.T) {
 	var mu sync.Mutex
 	var all []func()
 	c := ruledPushCluster(t, func(_, _ string, deliver func()) {
@@ -168,14 +163,15 @@ func (c *cluster) sameTerm() Term {
 
 // TestPushesToAStalledFollower checks that a follower whose disk hangs applies nothing that it
 // could not write. It catches up later.
-func TestPushesToAStalledFollower(t *testing.T) {
-	t.Parallel()
+func TestPushesToAStalledFollower(t *testing.T) { simtest.Run(t, testPushesToAStalledFollower) }
+
+func testPushesToAStalledFollower(t *testing.T) {
 	c := newPushCluster(t, nil)
 	c.handTo("n1")
 	c.publish("a")
 	c.agree("a")
 	n := c.nodes["n2"]
-	n.group.store.mu.Lock() // the next write blocks here
+	n.disk.shut() // the next write blocks here
 	c.publish("b")
 	c.await("n3 to have it", func() bool { return c.nodes["n3"].machine.has("b") })
 	c.await("the write to be stalled", func() bool { return n.group.Status().Stalled })
@@ -183,7 +179,7 @@ func TestPushesToAStalledFollower(t *testing.T) {
 	if n.machine.has("b") || !n.group.LastContact().IsZero() {
 		t.Errorf("the stalled follower applied %q, last contact %v", n.machine.seen(), n.group.LastContact())
 	}
-	n.group.store.mu.Unlock()
+	n.disk.open()
 	c.agree("c")
 }
 

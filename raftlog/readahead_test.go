@@ -6,6 +6,9 @@ import (
 
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
+
+	"github.com/roomlog/roomlog/internal/lab/crashfs"
+	"github.com/roomlog/roomlog/raftlog/segment"
 )
 
 // TestReadAheadIsCoherent checks that every read returns the current content of the log, in
@@ -13,7 +16,10 @@ import (
 func TestReadAheadIsCoherent(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
-		s, told := openTestStore(t, 0)
+		s, err := openLogStore(segment.Options{FS: crashfs.New(), Dir: "/log", Group: 7, SegmentBytes: 1 << 20}, 0, func(err error) { rt.Error(err) })
+		if err != nil {
+			rt.Fatal(err)
+		}
 		defer s.Close(false)
 		log := map[uint64]uint64{} // the term of each entry
 		first, last, term := uint64(1), uint64(0), uint64(1)
@@ -71,11 +77,6 @@ func TestReadAheadIsCoherent(t *testing.T) {
 						rt.Fatalf("entry %d was read as entry %d of term %d, want term %d", at[who], l.Index, l.Term, want)
 					}
 					at[who]++
-				}
-			},
-			"": func(rt *rapid.T) {
-				if len(*told) > 0 {
-					rt.Fatal(*told)
 				}
 			},
 		})

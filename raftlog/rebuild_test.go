@@ -16,6 +16,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/roomlog/roomlog/internal/lab/crashfs"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
@@ -163,8 +165,9 @@ func marked(n *node) marker {
 	return r.marker
 }
 
-func TestRebuild(t *testing.T) {
-	t.Parallel()
+func TestRebuild(t *testing.T) { simtest.Run(t, testRebuild) }
+
+func testRebuild(t *testing.T) {
 	r := newRebuilds(t)
 	for i := range 100 {
 		r.publish(fmt.Sprint(i))
@@ -199,8 +202,9 @@ func TestRebuild(t *testing.T) {
 
 // TestRebuildWaitsForAll checks that an acknowledged entry survives a rebuild. n1 and n2 have the
 // entry, n3 lacks it, and n2 loses it. While n1 is away, n2 and n3 must not go on.
-func TestRebuildWaitsForAll(t *testing.T) {
-	t.Parallel()
+func TestRebuildWaitsForAll(t *testing.T) { simtest.Run(t, testRebuildWaitsForAll) }
+
+func testRebuildWaitsForAll(t *testing.T) {
 	r := newRebuilds(t)
 	r.publish("before")
 	r.handTo("n1")
@@ -249,53 +253,55 @@ func TestRebuildTakesNoPartInElections(t *testing.T) {
 		{name: "with a longer log than the other", holds: 70},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			r := newRebuilds(t)
-			r.publish("before")
-			r.agree("before")
-			r.handTo("n1")
-			r.setDeaf("n3", 0)
-			for i := range 100 {
-				r.publish(fmt.Sprint(i))
-			}
-			r.publish("acked")
-			r.stop("n2")
-			r.setDeaf("n2", tt.holds)
-			n2 := r.rebuild("n2")
-			r.await("n2 to catch up", func() bool {
-				st := n2.group.Status()
-				return st.Leader == "n1" && st.Last >= tt.holds/2 && marked(n2).Phase == phaseCatchingUp
+			simtest.Run(t, func(t *testing.T) {
+				r := newRebuilds(t)
+				r.publish("before")
+				r.agree("before")
+				r.handTo("n1")
+				r.setDeaf("n3", 0)
+				for i := range 100 {
+					r.publish(fmt.Sprint(i))
+				}
+				r.publish("acked")
+				r.stop("n2")
+				r.setDeaf("n2", tt.holds)
+				n2 := r.rebuild("n2")
+				r.await("n2 to catch up", func() bool {
+					st := n2.group.Status()
+					return st.Leader == "n1" && st.Last >= tt.holds/2 && marked(n2).Phase == phaseCatchingUp
+				})
+				r.isolate("n1")
+				r.nobodyLeads("n2", "n3")
+				// Alone, n1 does not raise its term.
+				if st, term := n2.group.Status(), r.nodes["n1"].group.Status().Term; !st.Rebuilding || st.Term > term {
+					t.Errorf("n2 has changed to %+v, want it rebuilding in term %d at most", st, term)
+				}
+
+				// The same holds after a crash.
+				r.stop("n2")
+				r.start("n2")
+				r.nobodyLeads("n2", "n3")
+
+				r.setHearing("n2", "n3")
+				r.heal()
+				r.awaitRebuilt(n2)
+				r.publish("after")
+				if got := r.agree("after"); len(got) != 103 || got[101] != "acked" {
+					t.Errorf("the log holds %q", got)
+				}
+				r.stop("n1")
+				r.publish("votes again")
 			})
-			r.isolate("n1")
-			r.nobodyLeads("n2", "n3")
-			// Alone, n1 does not raise its term.
-			if st, term := n2.group.Status(), r.nodes["n1"].group.Status().Term; !st.Rebuilding || st.Term > term {
-				t.Errorf("n2 has changed to %+v, want it rebuilding in term %d at most", st, term)
-			}
-
-			// The same holds after a crash.
-			r.stop("n2")
-			r.start("n2")
-			r.nobodyLeads("n2", "n3")
-
-			r.setHearing("n2", "n3")
-			r.heal()
-			r.awaitRebuilt(n2)
-			r.publish("after")
-			if got := r.agree("after"); len(got) != 103 || got[101] != "acked" {
-				t.Errorf("the log holds %q", got)
-			}
-			r.stop("n1")
-			r.publish("votes again")
 		})
 	}
 }
 
 // TestRebuildUnderAnotherLeader changes the leader while n2 catches up. n2 never reaches the last
 // index that the first leader reported, but an entry of the next term is as good.
-func TestRebuildUnderAnotherLeader(t *testing.T) {
-	t.Parallel()
-	r := newRebuildsAt(t, ruledHeartbeat) // a busy machine must not change the leader earlier
+func TestRebuildUnderAnotherLeader(t *testing.T) { simtest.Run(t, testRebuildUnderAnotherLeader) }
+
+func testRebuildUnderAnotherLeader(t *testing.T) {
+	r := newRebuildsAt(t, ruledHeartbeat) // only the test changes the leader
 	r.publish("before")
 	r.handTo("n1")
 	r.stop("n2")
@@ -347,7 +353,7 @@ func TestAgreement(t *testing.T) {
 func testRebuildConfig(t *testing.T) *Config {
 	dir := t.TempDir()
 	return &Config{
-		ID: 7, Node: "a", Voters: []string{"a", "b", "c"}, Dir: filepath.Join(dir, "p"), FS: vfs.OS, Rebuild: true,
+		ID: 7, Node: "a", Voters: []string{"a", "b", "c"}, Dir: filepath.Join(dir, "p"), FS: crashfs.NoSync, Rebuild: true,
 		Stable: openTestStable(t, filepath.Join(dir, "stable.db")),
 		Ask:    func(context.Context, string) (PeerState, error) { return PeerState{}, errCut },
 	}

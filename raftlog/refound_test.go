@@ -6,11 +6,11 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/roomlog/roomlog/internal/lab/crashfs"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestElectable checks who could still be elected after a loss.
@@ -61,7 +61,9 @@ func (g *growing) remains(revoke bool, names ...string) map[string]Remains {
 
 // TestRefound loses three of five voters for good. The other two go on with everything that was on the
 // longer log, also after an attempt that was taken back.
-func TestRefound(t *testing.T) {
+func TestRefound(t *testing.T) { simtest.Run(t, testRefound) }
+
+func testRefound(t *testing.T) {
 	g := newGrowing(t, 5, 5)
 	g.publish("a")
 	g.agree("a")
@@ -78,7 +80,7 @@ func TestRefound(t *testing.T) {
 	if !left["n1"].Beyond(left["n2"].End) || len(left["n1"].Members.Voters) != 5 {
 		t.Fatalf("left is %+v", left)
 	}
-	stable := openTestStable(t, g.nodes["n1"].dir+"-stable.db")
+	stable := g.nodes["n1"].openTestStable(t)
 	refound := func(term Term, voters ...string) {
 		t.Helper()
 		if err := Refound(g.nodes["n1"].dir, stable, 7, "n1", voters, term); err != nil {
@@ -123,11 +125,13 @@ func TestRefound(t *testing.T) {
 }
 
 // TestFound begins a group anew, with a first command.
-func TestFound(t *testing.T) {
+func TestFound(t *testing.T) { simtest.Run(t, testFound) }
+
+func testFound(t *testing.T) {
 	g := makeGrowing(t, t.TempDir(), 1, 2)
 	t.Cleanup(g.end)
 	n := g.nodes["n1"]
-	stable := openTestStable(t, n.dir+"-stable.db")
+	stable := n.openTestStable(t)
 	for range 2 {
 		if err := Found(n.dir, stable, 7, "n1", 50, []byte("first")); err != nil {
 			t.Fatal(err)
@@ -179,7 +183,7 @@ func TestRefoundAfterACrash(t *testing.T) {
 				t.Fatal(err)
 			}
 			crashes, without, with := 0, 0, 0
-			for crash := range disk.Crashes(crashfs.Explore{From: begun, Budget: 3 * time.Second}) {
+			for crash := range disk.Crashes(crashfs.Explore{From: begun}) {
 				crashes++
 				after := *cfg
 				after.FS = crash.FS()

@@ -20,7 +20,7 @@ func entries(first, last, term uint64, size int) []*raft.Log {
 
 // held describes which indexes a ring holds. It also checks the order of the entries and the ring's
 // count of bytes.
-func held(t tester, r *ring) string {
+func held(t rapid.TB, r *ring) string {
 	t.Helper()
 	var bytes int64
 	for i := range r.logs {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/raftlog/segment"
 )
 
@@ -18,8 +19,9 @@ var errFull = errors.New("the reserve is reached")
 
 // TestNoSpace checks that a replica refuses entries while its disk is full, and goes on when there
 // is space again.
-func TestNoSpace(t *testing.T) {
-	t.Parallel()
+func TestNoSpace(t *testing.T) { simtest.Run(t, testNoSpace) }
+
+func testNoSpace(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	full := map[string]*atomic.Bool{}
 	c.change = func(cfg *Config) {
@@ -51,11 +53,9 @@ func TestNoSpace(t *testing.T) {
 
 	var refused error
 	var data string
-	for i := 0; !errors.Is(refused, ErrNoSpace) && i < 64; i++ { // a busy machine may change the leader
-		leader := c.leader()
-		for name, no := range full {
-			no.Store(name == leader.name)
-		}
+	leader := c.leader()
+	full[leader.name].Store(true)
+	for i := 0; refused == nil && i < 64; i++ { // until the current segment is full
 		data = fmt.Sprint("the leader is full ", i, big)
 		_, refused = leader.group.Propose([]byte(data)).Wait(soon(t))
 	}

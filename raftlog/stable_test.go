@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 func openTestStable(t testing.TB, path string) *StableStore {
@@ -301,8 +303,11 @@ func differs(groups map[uint32]stableGroup, want map[uint32]map[string][]byte) s
 }
 
 // TestStableStoreFindsEveryChangedBit flips single bits. The values must then be refused or
-// unchanged.
-func TestStableStoreFindsEveryChangedBit(t *testing.T) {
+// unchanged. It tries a sample of the bits that TestLongStableStoreFindsEveryChangedBit tries.
+func TestStableStoreFindsEveryChangedBit(t *testing.T) { changeStableBits(t, 9) }
+
+// changeStableBits flips one bit out of every stride.
+func changeStableBits(t *testing.T, stride int) {
 	t.Parallel()
 	for _, tt := range []struct {
 		groups uint32
@@ -313,7 +318,7 @@ func TestStableStoreFindsEveryChangedBit(t *testing.T) {
 		{groups: 16, every: 1},
 		{groups: 64, every: 7}, // in several pages
 	} {
-		t.Run(fmt.Sprintf("groups=%d", tt.groups), func(t *testing.T) { everyChangedBit(t, tt.groups, tt.every) })
+		t.Run(fmt.Sprintf("groups=%d", tt.groups), func(t *testing.T) { everyChangedBit(t, tt.groups, stride*tt.every) })
 	}
 }
 
@@ -619,33 +624,35 @@ func TestOpenRefusesWithoutItsTerm(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCluster(t, 1)
-			n := c.leader()
-			c.kill("n1")
-			path := n.dir + "-stable.db"
-			stable := openTestStable(t, path)
-			lose(t, stable)
-			if err := errors.Join(stable.group(8).SetUint64(keyTerm, 1), stable.Close()); err != nil {
-				t.Fatal(err)
-			}
-			n.machine = &machine{events: c.events}
-			group, err := Open(c.config(n, openTestStable(t, path)))
-			if err == nil {
-				group.Close()
-				t.Fatal("Open succeeded")
-			}
-			var damage *DamageError
-			if !errors.As(err, &damage) || damage.Path != path {
-				t.Errorf("Open = %v, want a DamageError of the stable store", err)
-			}
+			simtest.Run(t, func(t *testing.T) {
+				c := newCluster(t, 1)
+				n := c.leader()
+				c.kill("n1")
+				stable := n.openTestStable(t)
+				lose(t, stable)
+				if err := errors.Join(stable.group(8).SetUint64(keyTerm, 1), stable.Close()); err != nil {
+					t.Fatal(err)
+				}
+				n.machine = &machine{events: c.events}
+				group, err := Open(c.config(n, n.openTestStable(t)))
+				if err == nil {
+					group.Close()
+					t.Fatal("Open succeeded")
+				}
+				var damage *DamageError
+				if !errors.As(err, &damage) || damage.Path != n.stablePath() {
+					t.Errorf("Open = %v, want a DamageError of the stable store", err)
+				}
+			})
 		})
 	}
 }
 
 // TestOpenRefusesWithoutItsLog checks that a replica does not start as a new one if only its
 // directory was lost. Its term and vote still exist.
-func TestOpenRefusesWithoutItsLog(t *testing.T) {
-	t.Parallel()
+func TestOpenRefusesWithoutItsLog(t *testing.T) { simtest.Run(t, testOpenRefusesWithoutItsLog) }
+
+func testOpenRefusesWithoutItsLog(t *testing.T) {
 	c := newCluster(t, 1)
 	n := c.leader()
 	c.kill("n1")
@@ -653,7 +660,7 @@ func TestOpenRefusesWithoutItsLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.machine = &machine{events: c.events}
-	group, err := Open(c.config(n, openTestStable(t, n.dir+"-stable.db")))
+	group, err := Open(c.config(n, n.openTestStable(t)))
 	if err == nil {
 		group.Close()
 		t.Fatal("Open succeeded")

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 func TestHangWatch(t *testing.T) {
@@ -51,15 +53,24 @@ func TestHangWatch(t *testing.T) {
 // TestStalledDisk checks that a leader is replaced when its disk hangs. Its raft is stuck in the
 // write and can neither transfer leadership nor step down. So the others must notice its silence
 // and elect another leader, and its process must end. The test takes several seconds of real time.
-func TestStalledDisk(t *testing.T) {
-	t.Parallel()
+func TestStalledDisk(t *testing.T) { simtest.Run(t, testStalledDisk) }
+
+func testStalledDisk(t *testing.T) {
 	c := newCluster(t, 3)
 	c.publish("before")
 	stuck := c.leader()
-	stuck.group.store.mu.Lock() // the next write blocks here
+	stuck.disk.shut() // the next write blocks here
 	proposal := stuck.group.Propose([]byte("stuck"))
 
-	c.await("the write to be stalled", func() bool { return stuck.group.Status().Stalled })
+	began := time.Now()
+	time.Sleep(stallLimit)
+	if stuck.group.Status().Stalled {
+		t.Errorf("the write counts as stalled before it has taken more than %v", stallLimit)
+	}
+	time.Sleep(time.Millisecond) // more than the size of the entry allows
+	if !stuck.group.Status().Stalled {
+		t.Errorf("the write does not count as stalled after %v", time.Since(began))
+	}
 	var next *node
 	c.await("another node to lead", func() bool {
 		for _, n := range c.others(stuck) {
@@ -83,12 +94,16 @@ func TestStalledDisk(t *testing.T) {
 	}
 	c.publish("elsewhere")
 	c.await("Fatal to be called on the stalled node", func() bool { return len(c.fatals()) > 0 })
+	// The check runs once per heartbeat timeout, and counts from the first run that finds the write.
+	if took := time.Since(began); took < hangLimit || took > hangLimit+2*c.heartbeat {
+		t.Errorf("Fatal was called after %v, want within two checks after %v", took, hangLimit)
+	}
 	if fatal := c.fatals(); len(fatal) != 1 || !strings.Contains(fatal[0].Error(), "disk hangs") {
 		t.Errorf("Fatal was called with %v, want one hanging disk", fatal)
 	}
 	c.forgive()
 
-	stuck.group.store.mu.Unlock() // as if the process had lived on
+	stuck.disk.open() // as if the process had lived on
 	c.await("the write to return", func() bool { return !stuck.group.Status().Stalled })
 	if _, err := proposal.Wait(t.Context()); err == nil {
 		t.Log("the stuck entry was committed after all") // this may happen: the old leader never knew
@@ -99,19 +114,20 @@ func TestStalledDisk(t *testing.T) {
 
 // TestStalledFollower checks that a follower whose disk hangs reports no contact with a leader,
 // because it has no new entries for its readers.
-func TestStalledFollower(t *testing.T) {
-	t.Parallel()
+func TestStalledFollower(t *testing.T) { simtest.Run(t, testStalledFollower) }
+
+func testStalledFollower(t *testing.T) {
 	c := newCluster(t, 3)
 	c.handTo("n1")
 	n := c.nodes["n2"]
 	c.await("n2 to hear of its leader", func() bool { leader, _ := n.group.Leader(); return leader == "n1" })
-	n.group.store.mu.Lock()
+	n.disk.shut()
 	c.publish("a")
 	c.await("the write to be stalled", func() bool { return n.group.Status().Stalled })
 	if last := n.group.LastContact(); !last.IsZero() {
 		t.Errorf("LastContact = %v on a stalled follower, want zero", last)
 	}
-	n.group.store.mu.Unlock()
+	n.disk.open()
 	c.agree("a")
 	c.await("n2 to hear of its leader again", func() bool { return !n.group.LastContact().IsZero() && !n.group.Status().Stalled })
 }
@@ -131,12 +147,14 @@ func TestLargeWritesTakeTheirTime(t *testing.T) {
 		{name: "large, later", bytes: 8 * stallRate, lasts: 12 * time.Second, stalled: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			var s logStore
-			s.writing.Store(tt.bytes)
-			s.began.Store(sinceStart() - int64(tt.lasts))
-			if got := s.stalled(); got != tt.stalled {
-				t.Errorf("stalled = %v, want the opposite", got)
-			}
+			simtest.Run(t, func(t *testing.T) {
+				var s logStore
+				s.writing.Store(tt.bytes)
+				s.began.Store(sinceStart() - int64(tt.lasts))
+				if got := s.stalled(); got != tt.stalled {
+					t.Errorf("stalled = %v, want the opposite", got)
+				}
+			})
 		})
 	}
 	s := logStore{fatal: func(err error) { t.Errorf("Fatal was called: %v", err) }}

@@ -1,11 +1,17 @@
 package raftlog
 
-import "testing"
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
+)
 
 // TestStand checks that a follower can become the leader at once with Stand, without waiting for
 // missed heartbeats. It must stand only against the leader that it follows.
-func TestStand(t *testing.T) {
-	t.Parallel()
+func TestStand(t *testing.T) { simtest.Run(t, testStand) }
+
+func testStand(t *testing.T) {
 	c := ruledCluster(t, 3)
 	c.publish("a")
 	c.agree("a")
@@ -27,20 +33,24 @@ func TestStand(t *testing.T) {
 	if next == leader.name {
 		next = c.names[1]
 	}
-	c.await(next+" to lead in a later term", func() bool {
-		g := c.nodes[next].group
-		g.Stand(leader.name, term) // again if raft was busy
-		node, now := g.Leader()
-		return node == next && now > term && g.Leading()
-	})
+	synctest.Wait()
+	g := c.nodes[next].group
+	if !g.Stand(leader.name, term) {
+		t.Errorf("%s did not stand against its leader", next)
+	}
+	synctest.Wait()
+	if node, now := g.Leader(); node != next || now != term+1 || !g.Leading() {
+		t.Errorf("%q leads in term %d, want %s in term %d", node, now, next, term+1)
+	}
 	c.publish("b")
 	c.agree("b")
 }
 
 // TestStandAfterARefusal: the wrong replica stands first, whose log is shorter. The other one need not wait until it misses
 // heartbeats.
-func TestStandAfterARefusal(t *testing.T) {
-	t.Parallel()
+func TestStandAfterARefusal(t *testing.T) { simtest.Run(t, testStandAfterARefusal) }
+
+func testStandAfterARefusal(t *testing.T) {
 	c := ruledCluster(t, 3)
 	c.publish("a")
 	c.agree("a")
@@ -51,13 +61,16 @@ func TestStandAfterARefusal(t *testing.T) {
 	c.await("n3 to have it", func() bool { return long.group.Applied() == gone.group.Applied() })
 	c.kill("n1")
 	c.heal()
-	c.await("n3 to refuse n2", func() bool {
-		short.group.Stand("n1", term)
-		return long.group.readLeader(long.group.instance()).term > term
-	})
-	c.await("n3 to lead", func() bool {
-		long.group.Stand("n1", term)
-		return long.group.Leading()
-	})
+	synctest.Wait()
+	short.group.Stand("n1", term)
+	synctest.Wait()
+	if long.group.readLeader(long.group.instance()).term <= term || short.group.Leading() {
+		t.Fatal("n3 has not refused n2")
+	}
+	long.group.Stand("n1", term)
+	synctest.Wait()
+	if !long.group.Leading() {
+		t.Error("n3 does not lead at once")
+	}
 	c.publish("c")
 }

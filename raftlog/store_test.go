@@ -9,13 +9,15 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/roomlog/roomlog/internal/lab/crashfs"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/raftlog/segment"
 )
 
 func openTestStore(t *testing.T, ringBytes int64) (*logStore, *[]error) {
 	t.Helper()
 	var told []error
-	o := segment.Options{Dir: filepath.Join(t.TempDir(), "group", "log"), Group: 7}
+	o := segment.Options{Dir: filepath.Join(t.TempDir(), "group", "log"), Group: 7, FS: crashfs.NoSync}
 	s, err := openLogStore(o, ringBytes, func(err error) { told = append(told, err) })
 	if err != nil {
 		t.Fatal(err)
@@ -135,9 +137,10 @@ func TestFirstFailedWriteIsLatched(t *testing.T) {
 
 // TestLeaderWithAFailedDisk checks that a leader calls Fatal when its disk fails. The outcome of
 // the proposal under way is unknown.
-func TestLeaderWithAFailedDisk(t *testing.T) {
-	t.Parallel()
-	c := steadyCluster(t, 3)
+func TestLeaderWithAFailedDisk(t *testing.T) { simtest.Run(t, testLeaderWithAFailedDisk) }
+
+func testLeaderWithAFailedDisk(t *testing.T) {
+	c := newCluster(t, 3)
 	c.publish("before")
 	leader := c.leader()
 	if err := leader.group.store.disk.Abandon(); err != nil {

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 func testTransport(t *testing.T, n *network, node string) *transport {
@@ -39,7 +41,9 @@ func testLocal(t *testing.T) local {
 
 // TestCommitEndsWithTheRequest checks that a follower is told to commit only what the request shows
 // that it has: after that its log may hold entries of an earlier leader.
-func TestCommitEndsWithTheRequest(t *testing.T) {
+func TestCommitEndsWithTheRequest(t *testing.T) { simtest.Run(t, testCommitEndsWithTheRequest) }
+
+func testCommitEndsWithTheRequest(t *testing.T) {
 	n := newNetwork(newEvents())
 	n.set(func() { n.up["a"], n.up["b"] = true, true })
 	from, to := testTransport(t, n, "a"), testTransport(t, n, "b")
@@ -76,7 +80,9 @@ func TestCommitEndsWithTheRequest(t *testing.T) {
 
 // TestHeartbeatsTakeTheOrdinaryWay checks that heartbeats do not take raft's fast path, which
 // handles them outside the main loop (#695).
-func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
+func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) { simtest.Run(t, testHeartbeatsTakeTheOrdinaryWay) }
+
+func testHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
 	n := newNetwork(newEvents())
 	n.set(func() { n.up["a"], n.up["b"] = true, true })
 	from, to := testTransport(t, n, "a"), testTransport(t, n, "b")
@@ -220,17 +226,18 @@ func TestHeldRequestsAreReleased(t *testing.T) {
 		"restart":           func(c *cluster, n *node) { n.group.restart() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c := ruledCluster(t, 3)
-			leader := c.handTo("n1")
-			c.separate("n1", "n3")
-			c.publish("a")
-			c.await("a request to be held", func() bool { return c.net.waitingAt("n1") > 0 })
-			if _, err := c.publishWithin(patience, "b"); err != nil {
-				t.Errorf("a proposal with one peer away: %v", err)
-			}
-			release(c, leader)
-			c.await("the request to be released", func() bool { return c.net.waitingAt("n1") == 0 })
+			simtest.Run(t, func(t *testing.T) {
+				c := ruledCluster(t, 3)
+				leader := c.handTo("n1")
+				c.separate("n1", "n3")
+				c.publish("a")
+				c.await("a request to be held", func() bool { return c.net.waitingAt("n1") > 0 })
+				if _, err := c.publishWithin(patience, "b"); err != nil {
+					t.Errorf("a proposal with one peer away: %v", err)
+				}
+				release(c, leader)
+				c.await("the request to be released", func() bool { return c.net.waitingAt("n1") == 0 })
+			})
 		})
 	}
 }
@@ -238,7 +245,9 @@ func TestHeldRequestsAreReleased(t *testing.T) {
 // TestVotesAreBlocked checks what a replica does in elections while it is being rebuilt. It asks
 // for no votes and cannot be made a candidate. It grants votes only to candidates that votesFor
 // accepts. All other requests reach raft in order.
-func TestVotesAreBlocked(t *testing.T) {
+func TestVotesAreBlocked(t *testing.T) { simtest.Run(t, testVotesAreBlocked) }
+
+func testVotesAreBlocked(t *testing.T) {
 	n := newNetwork(newEvents())
 	n.set(func() { n.up["a"], n.up["b"] = true, true })
 	stable := openTestStable(t, filepath.Join(t.TempDir(), "stable.db"))
@@ -364,7 +373,9 @@ func beside(f func() error) <-chan error {
 
 // TestConnectionsThatHaveEnded checks that requests do not fail when the idle connections that raft
 // keeps have been closed. They must use new ones.
-func TestConnectionsThatHaveEnded(t *testing.T) {
+func TestConnectionsThatHaveEnded(t *testing.T) { simtest.Run(t, testConnectionsThatHaveEnded) }
+
+func testConnectionsThatHaveEnded(t *testing.T) {
 	n := newNetwork(newEvents())
 	n.set(func() { n.up["a"], n.up["b"] = true, true })
 	from, to := testTransport(t, n, "a"), testTransport(t, n, "b")
@@ -437,7 +448,9 @@ func TestConnectionsThatHaveEnded(t *testing.T) {
 
 // TestRequestsThatAreReset checks that a request is sent again if its connection closes before the
 // answer arrives. Raft's codec hides the reason, so a vote would be lost otherwise.
-func TestRequestsThatAreReset(t *testing.T) {
+func TestRequestsThatAreReset(t *testing.T) { simtest.Run(t, testRequestsThatAreReset) }
+
+func testRequestsThatAreReset(t *testing.T) {
 	n := newNetwork(newEvents())
 	n.set(func() { n.up["a"], n.up["b"] = true, true })
 	from, to := testTransport(t, n, "a"), testTransport(t, n, "b")

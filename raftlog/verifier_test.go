@@ -10,6 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/metrics"
 	"github.com/hashicorp/raft-wal/verifier"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // reports collects the reports of all nodes' verifiers.
@@ -56,8 +58,9 @@ func (r *reports) covers(node string, index Index) bool {
 // TestLogIsWhatTheLeaderWrote checks with raft-wal's verifier that all nodes hold what the leader
 // wrote. On every node it sums entries before they are written and after they are read again, and
 // compares the sums with the leader's.
-func TestLogIsWhatTheLeaderWrote(t *testing.T) {
-	t.Parallel()
+func TestLogIsWhatTheLeaderWrote(t *testing.T) { simtest.Run(t, testLogIsWhatTheLeaderWrote) }
+
+func testLogIsWhatTheLeaderWrote(t *testing.T) {
 	c := makeCluster(t, t.TempDir(), 3)
 	r := &reports{all: map[string][]verifier.VerificationReport{}, written: map[string]int{}}
 	c.ringBytes = 1 // all entries are read from disk

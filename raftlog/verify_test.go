@@ -10,10 +10,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
-func TestVerify(t *testing.T) {
-	t.Parallel()
+func TestVerify(t *testing.T) { simtest.Run(t, testVerify) }
+
+func testVerify(t *testing.T) {
 	c := newSmallCluster(t, 1)
 	n := c.leader()
 	floor := c.compact("a")
@@ -85,16 +88,14 @@ func TestVerify(t *testing.T) {
 			write(t, filepath.Join(n.dir, "snapshots", "notes"), nil)
 		}},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			restore := keepFiles(t, filepath.Join(n.dir, "snapshots"))
-			defer restore()
-			tt.damage(t)
-			_, err := Verify(Verification{Dir: n.dir, ID: 7})
-			damage, ok := errors.AsType[*DamageError](err)
-			if !ok || damage.Path != tt.path || !strings.Contains(damage.Reason, tt.want) {
-				t.Errorf("Verify = %v", err)
-			}
-		})
+		restore := keepFiles(t, filepath.Join(n.dir, "snapshots"))
+		tt.damage(t)
+		_, err := Verify(Verification{Dir: n.dir, ID: 7})
+		damage, ok := errors.AsType[*DamageError](err)
+		if !ok || damage.Path != tt.path || !strings.Contains(damage.Reason, tt.want) {
+			t.Errorf("%s: Verify = %v", tt.name, err)
+		}
+		restore()
 	}
 
 	// Files that Open completes or removes are no damage.

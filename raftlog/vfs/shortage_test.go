@@ -33,8 +33,12 @@ func TestOutlast(t *testing.T) {
 					}
 					return nil
 				})
-				if !errors.Is(err, tt.want) || time.Since(began) > shortageLimit+shortagePause {
-					t.Errorf("Outlast = %v after %v, want %v", err, time.Since(began), tt.want)
+				var wait time.Duration
+				if tt.want != syscall.EIO {
+					wait = min(tt.lasts, shortageLimit)
+				}
+				if !errors.Is(err, tt.want) || time.Since(began) != wait {
+					t.Errorf("Outlast = %v after %v, want %v after %v", err, time.Since(began), tt.want, wait)
 				}
 			})
 		})

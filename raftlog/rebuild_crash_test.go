@@ -1,5 +1,3 @@
-//go:build long
-
 package raftlog
 
 import (
@@ -12,20 +10,23 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/crashfs"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
-// TestLongRebuildAfterACrash crashes a replica at each step of a rebuild. Afterwards the replica is
+// TestRebuildAfterACrash crashes a replica at each step of a rebuild. Afterwards the replica is
 // unchanged, or it is rebuilt.
-func TestLongRebuildAfterACrash(t *testing.T) {
-	t.Parallel()
+func TestRebuildAfterACrash(t *testing.T) { simtest.Run(t, testRebuildAfterACrash) }
+
+func testRebuildAfterACrash(t *testing.T) {
 	r := newRebuilds(t)
 	r.heartbeat = 50 * time.Millisecond
 	for step := 0; ; step++ {
 		acked := fmt.Sprintf("acked before %d", step)
 		r.publish(acked)
 		r.stop("n2")
-		crash := &crashFS{FS: vfs.OS, left: step}
+		crash := &crashFS{FS: crashfs.NoSync, left: step}
 		failed := r.rebuildUntil("n2", crash)
 		if !failed {
 			if step < 10 {
@@ -35,7 +36,7 @@ func TestLongRebuildAfterACrash(t *testing.T) {
 		}
 		n2 := r.nodes["n2"]
 		names, err := os.ReadDir(filepath.Join(n2.dir, logDir))
-		if held, _ := VerifyStable(n2.dir + "-stable.db"); marked(n2).Phase == "" && (err != nil || len(names) == 0 || len(held) == 0) {
+		if held, _ := n2.openTestStable(t).group(7).exists(); marked(n2).Phase == "" && (err != nil || len(names) == 0 || !held) {
 			t.Fatalf("a crash at step %d left no marker, but only a part of the replica", step)
 		}
 		r.start("n2")
@@ -55,7 +56,7 @@ func (r *rebuilds) rebuildUntil(name string, crash *crashFS) (failed bool) {
 	defer delete(r.change, name)
 	n.machine = &machine{events: r.events}
 	r.net.set(func() { r.net.up[name] = true })
-	stable, err := OpenStable(n.dir + "-stable.db")
+	stable, err := n.openStable()
 	if err != nil {
 		r.t.Fatalf("%v", err)
 	}

@@ -1,5 +1,3 @@
-//go:build long
-
 package raftlog
 
 import (
@@ -9,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // fullFollower grows a group and replaces n1 by n4, which leads. n1 does not hear of it. Then the disk of n2 is
@@ -46,9 +46,10 @@ func fullFollower(t *testing.T, saved func(*growing)) (g *growing, full *atomic.
 	return g, full
 }
 
-// TestLongFullFollowerGoesOn: when its disk has room again, a follower gets what it lacks.
-func TestLongFullFollowerGoesOn(t *testing.T) {
-	t.Parallel()
+// TestFullFollowerGoesOn: when its disk has room again, a follower gets what it lacks.
+func TestFullFollowerGoesOn(t *testing.T) { simtest.Run(t, testFullFollowerGoesOn) }
+
+func testFullFollowerGoesOn(t *testing.T) {
 	g, full := fullFollower(t, func(g *growing) { g.trimAll(g.saveAll()) })
 	full.Store(false)
 	g.publish("there is room")
@@ -57,10 +58,11 @@ func TestLongFullFollowerGoesOn(t *testing.T) {
 	g.publish("two of three are up")
 }
 
-// TestLongFullFollowerKnowsTheVoters: a follower never goes back to an old list of voters. Otherwise n2 could
+// TestFullFollowerKnowsTheVoters: a follower never goes back to an old list of voters. Otherwise n2 could
 // elect a leader with n1, while n3 and n4 have another.
-func TestLongFullFollowerKnowsTheVoters(t *testing.T) {
-	t.Parallel()
+func TestFullFollowerKnowsTheVoters(t *testing.T) { simtest.Run(t, testFullFollowerKnowsTheVoters) }
+
+func testFullFollowerKnowsTheVoters(t *testing.T) {
 	g, full := fullFollower(t, func(g *growing) { // n2 has no snapshot
 		n1 := g.nodes["n1"]
 		at := n1.group.Applied()
