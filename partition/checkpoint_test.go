@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/roomlog/roomlog/internal/lab/crashfs"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition/drift"
 	"github.com/roomlog/roomlog/raftlog"
 	"github.com/roomlog/roomlog/raftlog/vfs"
@@ -76,7 +77,9 @@ func publishAll(t *testing.T, pub *Publisher, told *events, from, to Counter) {
 
 // TestCheckpointLife checks that messages before a checkpoint are read from the log with the
 // checkpoint's index file, also after a restart from the newest snapshot.
-func TestCheckpointLife(t *testing.T) {
+func TestCheckpointLife(t *testing.T) { simtest.Run(t, testCheckpointLife) }
+
+func testCheckpointLife(t *testing.T) {
 	r := openReplica(t, Config{TailBytes: 1, Group: raftlog.Config{RingBytes: 1}})
 	pub, told := r.session(t, "anna")
 	var checkpoints []raftlog.Index
@@ -130,7 +133,9 @@ func (r *replica) messageTime(t *testing.T, room string, seq Seq) int64 {
 }
 
 // TestTrimLife checks that trimmed messages are reported as a gap and leave the disk.
-func TestTrimLife(t *testing.T) {
+func TestTrimLife(t *testing.T) { simtest.Run(t, testTrimLife) }
+
+func testTrimLife(t *testing.T) {
 	r := openReplica(t, Config{TailBytes: 1, Group: raftlog.Config{RingBytes: 1}})
 	pub, told := r.session(t, "anna")
 	publishAll(t, pub, told, 1, 9)
@@ -175,7 +180,9 @@ func TestTrimLife(t *testing.T) {
 
 // TestRoomFileLost checks that an index file that is missing or damaged is rebuilt, at the start or
 // when a room is read.
-func TestRoomFileLost(t *testing.T) {
+func TestRoomFileLost(t *testing.T) { simtest.Run(t, testRoomFileLost) }
+
+func testRoomFileLost(t *testing.T) {
 	r := openReplica(t, Config{TailBytes: 1, Group: raftlog.Config{RingBytes: 1}})
 	pub, told := r.session(t, "anna")
 	publishAll(t, pub, told, 1, 9)
@@ -218,7 +225,9 @@ func TestRoomFileLost(t *testing.T) {
 
 // TestAllRoomFilesLost: a restored replica has no index files. One pass over the log writes all of them, with the same
 // content as before.
-func TestAllRoomFilesLost(t *testing.T) {
+func TestAllRoomFilesLost(t *testing.T) { simtest.Run(t, testAllRoomFilesLost) }
+
+func testAllRoomFilesLost(t *testing.T) {
 	r := openReplica(t, Config{})
 	pub, told := r.session(t, "anna")
 	want, last := map[string][]byte{}, []raftlog.Index{0}
@@ -275,7 +284,9 @@ func (r *replica) followAll(t *testing.T) map[string][]got {
 
 // TestCheckpointsInOneBatch applies several checkpoints in one batch. Apply does not return between
 // them, and the log takes no snapshot before it has returned.
-func TestCheckpointsInOneBatch(t *testing.T) {
+func TestCheckpointsInOneBatch(t *testing.T) { simtest.Run(t, testCheckpointsInOneBatch) }
+
+func testCheckpointsInOneBatch(t *testing.T) {
 	r := openReplica(t, Config{})
 	pub, told := r.session(t, "anna")
 	send(t, pub, told, 1, "lobby")
@@ -311,6 +322,10 @@ func TestCheckpointsInOneBatch(t *testing.T) {
 // TestReadersDoNotWaitForACheckpoint checks a batch in which Apply must wait until the view of the
 // previous checkpoint is written. Subscribers get the messages of earlier entries in the meantime.
 func TestReadersDoNotWaitForACheckpoint(t *testing.T) {
+	simtest.Run(t, testReadersDoNotWaitForACheckpoint)
+}
+
+func testReadersDoNotWaitForACheckpoint(t *testing.T) {
 	disk := &hookFS{FS: crashfs.NoSync}
 	r := openReplica(t, Config{Group: raftlog.Config{FS: disk}})
 	pub, told := r.session(t, "anna")
@@ -340,7 +355,7 @@ func TestReadersDoNotWaitForACheckpoint(t *testing.T) {
 	}()
 	receive(t, c.woken)
 	w.Delivered(time.Now(), r.Newest("lobby", 2, 1))
-	if st := r.drift.Summary(time.Now(), false).Stages[drift.Write]; st.Count != 1 || st.Max > time.Minute {
+	if st := r.drift.Summary(time.Now(), false).Stages[drift.Write]; st.Count != 1 || st.Max > 0 {
 		t.Errorf("the message was readable for %v, and %d deliveries were counted", st.Max, st.Count)
 	}
 	select {
@@ -381,7 +396,9 @@ func (f *hookFS) Create(name string) (vfs.File, error) {
 
 // TestCheckpointFails checks that a node that cannot write a checkpoint stops, and applies nothing
 // after it.
-func TestCheckpointFails(t *testing.T) {
+func TestCheckpointFails(t *testing.T) { simtest.Run(t, testCheckpointFails) }
+
+func testCheckpointFails(t *testing.T) {
 	disk := &hookFS{FS: crashfs.NoSync}
 	r := openReplica(t, Config{Group: raftlog.Config{FS: disk}})
 	pub, told := r.session(t, "anna")
@@ -412,37 +429,40 @@ func TestCheckpointFails(t *testing.T) {
 func TestCheckpointWaitsForDiskSpace(t *testing.T) {
 	for _, file := range []string{".rooms", ".snap"} {
 		t.Run(file, func(t *testing.T) {
-			t.Parallel()
-			disk := &hookFS{FS: crashfs.NoSync}
-			r := openReplica(t, Config{Group: raftlog.Config{FS: disk}})
-			pub, told := r.session(t, "anna")
-			send(t, pub, told, 1, "lobby")
-			full := make(chan struct{}, 99)
-			disk.set(func(name string) error {
-				if strings.Contains(name, file) {
-					full <- struct{}{}
-					return syscall.ENOSPC
+			simtest.Run(t, func(t *testing.T) {
+				disk := &hookFS{FS: crashfs.NoSync}
+				r := openReplica(t, Config{Group: raftlog.Config{FS: disk}})
+				pub, told := r.session(t, "anna")
+				send(t, pub, told, 1, "lobby")
+				full := make(chan struct{}, 99)
+				disk.set(func(name string) error {
+					if strings.Contains(name, file) {
+						full <- struct{}{}
+						return syscall.ENOSPC
+					}
+					return nil
+				})
+				if _, err := r.group.Propose(encodeCheckpoint(1, 0)).Wait(deadline(t)); err != nil {
+					t.Fatal(err)
 				}
-				return nil
+				receive(t, full)
+				receive(t, full)
+				send(t, pub, told, 2, "lobby")
+				disk.set(nil)
+				until(t, "the checkpoint is written", func() bool { return len(r.group.Snapshots()) == 1 })
+				if len(r.fatal) > 0 {
+					t.Errorf("the node stopped: %v", <-r.fatal)
+				}
 			})
-			if _, err := r.group.Propose(encodeCheckpoint(1, 0)).Wait(deadline(t)); err != nil {
-				t.Fatal(err)
-			}
-			receive(t, full)
-			receive(t, full)
-			send(t, pub, told, 2, "lobby")
-			disk.set(nil)
-			until(t, "the checkpoint is written", func() bool { return len(r.group.Snapshots()) == 1 })
-			if len(r.fatal) > 0 {
-				t.Errorf("the node stopped: %v", <-r.fatal)
-			}
 		})
 	}
 }
 
 // TestCloseDuringCheckpoint calls Close while a checkpoint is being written and Apply waits for it.
 // The node stops without an error, and writes the checkpoint after the next start.
-func TestCloseDuringCheckpoint(t *testing.T) {
+func TestCloseDuringCheckpoint(t *testing.T) { simtest.Run(t, testCloseDuringCheckpoint) }
+
+func testCloseDuringCheckpoint(t *testing.T) {
 	disk := &hookFS{FS: crashfs.NoSync}
 	r := openReplica(t, Config{Group: raftlog.Config{FS: disk}})
 	pub, told := r.session(t, "anna")
@@ -481,7 +501,9 @@ func TestCloseDuringCheckpoint(t *testing.T) {
 
 // TestRestoreLive checks that a snapshot replaces the whole state, even while a checkpoint is being
 // written, and wakes waiting cursors.
-func TestRestoreLive(t *testing.T) {
+func TestRestoreLive(t *testing.T) { simtest.Run(t, testRestoreLive) }
+
+func testRestoreLive(t *testing.T) {
 	disk := &hookFS{FS: crashfs.NoSync}
 	r := openReplica(t, Config{Group: raftlog.Config{FS: disk}})
 	pub, told := r.session(t, "anna")
@@ -544,7 +566,9 @@ func TestRestoreLive(t *testing.T) {
 
 // TestRetain checks that the leader proposes what retention requires. Readers that follow the room
 // in the meantime get every message, or a gap in its place.
-func TestRetain(t *testing.T) {
+func TestRetain(t *testing.T) { simtest.Run(t, testRetain) }
+
+func testRetain(t *testing.T) {
 	r := openReplica(t, Config{TailBytes: 500, Retention: Retention{Messages: 64}, Group: raftlog.Config{RingBytes: 1000}})
 	const all = 600
 	errs := make(chan error, 10)
@@ -593,6 +617,7 @@ func TestRetain(t *testing.T) {
 	pub, told := r.session(t, "anna")
 	for c := Counter(1); c <= all; c++ {
 		send(t, pub, told, c, "lobby")
+		time.Sleep(ms / 4) // Every fourth message coincides with a check of the retention.
 	}
 	until(t, "the log is trimmed", func() bool { st := r.Status(); return st.Floor > 0 && !r.writing() })
 	// What is left depends on how fast chunks were closed.
@@ -670,7 +695,9 @@ func checkLobby(blocks []Block, next Seq) error {
 }
 
 // TestMarked checks that marks are reported in order, and that the newest ones are kept.
-func TestMarked(t *testing.T) {
+func TestMarked(t *testing.T) { simtest.Run(t, testMarked) }
+
+func testMarked(t *testing.T) {
 	var told []Mark
 	r := openReplica(t, Config{Marked: func(index raftlog.Index, hash uint64) { told = append(told, Mark{index, hash}) }})
 	r.session(t, "anna")
@@ -689,7 +716,9 @@ func TestMarked(t *testing.T) {
 }
 
 // TestRoomsPaged checks that Rooms returns all rooms, although it reads them in pages.
-func TestRoomsPaged(t *testing.T) {
+func TestRoomsPaged(t *testing.T) { simtest.Run(t, testRoomsPaged) }
+
+func testRoomsPaged(t *testing.T) {
 	r := openReplica(t, Config{})
 	if got := r.Rooms(); len(got) != 0 {
 		t.Errorf("%v", got)
@@ -713,7 +742,9 @@ func TestRoomsPaged(t *testing.T) {
 }
 
 // TestReadCompacts checks that small blocks do not keep the whole of a large read in memory.
-func TestReadCompacts(t *testing.T) {
+func TestReadCompacts(t *testing.T) { simtest.Run(t, testReadCompacts) }
+
+func testReadCompacts(t *testing.T) {
 	r := openReplica(t, Config{TailBytes: 1})
 	large := strings.Repeat("x", 50_000)
 	pub, told := r.session(t, "anna")
@@ -776,7 +807,9 @@ func TestHeldIsNoState(t *testing.T) {
 
 // TestIdleCheckpointWaitsForNobody checks two checkpoints that are proposed at the same time. The
 // second one does nothing, and does not wait until the first is written.
-func TestIdleCheckpointWaitsForNobody(t *testing.T) {
+func TestIdleCheckpointWaitsForNobody(t *testing.T) { simtest.Run(t, testIdleCheckpointWaitsForNobody) }
+
+func testIdleCheckpointWaitsForNobody(t *testing.T) {
 	disk := &hookFS{FS: crashfs.NoSync}
 	r := openReplica(t, Config{Group: raftlog.Config{FS: disk}})
 	pub, told := r.session(t, "anna")

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/raftlog"
 )
 
@@ -49,7 +50,9 @@ func TestSurplus(t *testing.T) {
 
 // TestThin checks a replica without most of its snapshots. It starts, reads everything, and trims
 // its log to the newest snapshot that the floor has passed.
-func TestThin(t *testing.T) {
+func TestThin(t *testing.T) { simtest.Run(t, testThin) }
+
+func testThin(t *testing.T) {
 	r := openReplica(t, Config{TailBytes: 100})
 	pub, told := r.session(t, "anna")
 	const all = maxSnapshots + 10

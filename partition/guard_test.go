@@ -5,10 +5,14 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestGuards publishes with IDs and conditions from several sessions.
-func TestGuards(t *testing.T) {
+func TestGuards(t *testing.T) { simtest.Run(t, testGuards) }
+
+func testGuards(t *testing.T) {
 	r := openReplica(t, Config{Level: func() Level { return TopLevel }})
 	room, name := []byte("match"), []byte("Ben")
 	goal := Guard{ID: NewIDKey(name, room, []byte("goal-1"))}
@@ -47,7 +51,9 @@ func TestGuards(t *testing.T) {
 
 // TestGuardsNeedAllMembers: while a member may run a version that cannot apply guards, none is
 // written to the log, and publishes without one pass.
-func TestGuardsNeedAllMembers(t *testing.T) {
+func TestGuardsNeedAllMembers(t *testing.T) { simtest.Run(t, testGuardsNeedAllMembers) }
+
+func testGuardsNeedAllMembers(t *testing.T) {
 	var known atomic.Uint64
 	known.Store(uint64(levelGuards) - 1)
 	r := openReplica(t, Config{Level: func() Level { return Level(known.Load()) }})

@@ -6,11 +6,15 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // TestRaiseLevel checks that the level rises when every member knows the new rules, but not beyond
 // the highest level that this program knows.
-func TestRaiseLevel(t *testing.T) {
+func TestRaiseLevel(t *testing.T) { simtest.Run(t, testRaiseLevel) }
+
+func testRaiseLevel(t *testing.T) {
 	var known atomic.Uint64
 	r := openReplica(t, Config{Level: func() Level { return Level(known.Load()) }})
 	raise := func() Level {
@@ -38,7 +42,9 @@ func TestRaiseLevel(t *testing.T) {
 
 // TestNewRulesAreToldOnce checks that only a partition with messages from an earlier version logs
 // the new level. A new partition has no other version to warn about.
-func TestNewRulesAreToldOnce(t *testing.T) {
+func TestNewRulesAreToldOnce(t *testing.T) { simtest.Run(t, testNewRulesAreToldOnce) }
+
+func testNewRulesAreToldOnce(t *testing.T) {
 	for _, old := range []bool{false, true} {
 		var known atomic.Uint64
 		r := openReplica(t, Config{Level: func() Level { return Level(known.Load()) }})

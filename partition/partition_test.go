@@ -10,11 +10,15 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/roomlog/roomlog/internal/lab/crashfs"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/raftlog"
 	"github.com/roomlog/roomlog/raftlog/vfs"
 )
@@ -66,7 +70,7 @@ func openReplica(t *testing.T, cfg Config) *replica {
 func (r *replica) open(t *testing.T) {
 	t.Helper()
 	var err error
-	if r.stable, err = raftlog.OpenStable(filepath.Join(r.dir, "stable.db")); err != nil {
+	if r.stable, err = raftlog.OpenPlainStable(crashfs.NoSync, filepath.Join(r.dir, "stable.db")); err != nil {
 		t.Fatal(err)
 	}
 	leads := make(chan struct{}, 100)
@@ -97,7 +101,9 @@ func (r *replica) open(t *testing.T) {
 // barrier waits until everything proposed before is applied.
 func (r *replica) barrier(t *testing.T) {
 	t.Helper()
-	until(t, "a barrier is applied", func() bool { return r.group.Barrier(deadline(t)) == nil })
+	if err := r.group.Barrier(deadline(t)); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // close closes the replica if it is open.
@@ -233,11 +239,12 @@ func (r *replica) checkRooms(t *testing.T) map[string][]got {
 
 // TestPartitionLife publishes messages, reads them from the tail and from the log, and restarts.
 // Rooms, answers and hash must stay the same.
-func TestPartitionLife(t *testing.T) {
+func TestPartitionLife(t *testing.T) { simtest.Run(t, testPartitionLife) }
+
+func testPartitionLife(t *testing.T) {
 	r := openReplica(t, Config{})
 	anna, told := r.session(t, "anna")
 	ben, toldBen := r.session(t, "ben")
-	began := time.Now()
 	rooms := []string{"lobby", "match", "lobby", "a", "lobby", "b", "match"}
 	first := send(t, anna, told, 1, rooms...)
 	send(t, ben, toldBen, 1, "lobby", "a")
@@ -254,8 +261,7 @@ func TestPartitionLife(t *testing.T) {
 	if len(want) != 4 || len(want["lobby"]) != 8 {
 		t.Fatalf("rooms %v", want)
 	}
-	least := 0.8 * (1 - time.Since(began).Seconds()/rateWindow.Seconds()) // a window may have ended meanwhile
-	if l, st := r.Room("lobby"), r.Status(); l.Last != 8 || l.Rate > 0.8 || l.Rate < least || st.Rooms != 4 || st.Sessions != 2 || st.Partition != 3 {
+	if l, st := r.Room("lobby"), r.Status(); l.Last != 8 || l.Rate != 0.8 || st.Rooms != 4 || st.Sessions != 2 || st.Partition != 3 {
 		t.Errorf("lobby %+v, status %+v", l, st)
 	}
 	hash := r.Status().Hash
@@ -284,7 +290,9 @@ func TestPartitionLife(t *testing.T) {
 
 // TestPartitionFollow checks that waiting readers are woken when their message arrives, and that
 // all of them get every message once, in order, while others publish.
-func TestPartitionFollow(t *testing.T) {
+func TestPartitionFollow(t *testing.T) { simtest.Run(t, testPartitionFollow) }
+
+func testPartitionFollow(t *testing.T) {
 	r := openReplica(t, Config{TailBytes: 2000, Group: raftlog.Config{RingBytes: 2000}})
 	const publishers, each = 3, 60
 	var running sync.WaitGroup
@@ -359,7 +367,9 @@ func TestPartitionFollow(t *testing.T) {
 
 // TestReadAppliedAhead checks a read of an entry that the machine has applied, but that the log
 // does not return yet. The result is empty, and the reader must try again.
-func TestReadAppliedAhead(t *testing.T) {
+func TestReadAppliedAhead(t *testing.T) { simtest.Run(t, testReadAppliedAhead) }
+
+func testReadAppliedAhead(t *testing.T) {
 	r := openReplica(t, Config{TailBytes: 1})
 	pub, told := r.session(t, "anna")
 	send(t, pub, told, 1, "lobby")
@@ -399,7 +409,9 @@ func (r *replica) await(t *testing.T, room string, seq Seq) <-chan bool {
 }
 
 // TestAwait checks that Await returns when its message has arrived, and not because of another one.
-func TestAwait(t *testing.T) {
+func TestAwait(t *testing.T) { simtest.Run(t, testAwait) }
+
+func testAwait(t *testing.T) {
 	r := openReplica(t, Config{})
 	pub, told := r.session(t, "anna")
 	arrived := r.await(t, "lobby", 2)
@@ -430,7 +442,9 @@ func TestAwait(t *testing.T) {
 }
 
 // TestReadGap checks that messages that retention has removed are reported as one gap.
-func TestReadGap(t *testing.T) {
+func TestReadGap(t *testing.T) { simtest.Run(t, testReadGap) }
+
+func testReadGap(t *testing.T) {
 	r := openReplica(t, Config{})
 	pub, told := r.session(t, "anna")
 	send(t, pub, told, 1, "lobby", "lobby", "lobby", "lobby")
@@ -456,7 +470,9 @@ func TestReadGap(t *testing.T) {
 }
 
 // TestReadFails checks that a read returns an error when the log cannot be read.
-func TestReadFails(t *testing.T) {
+func TestReadFails(t *testing.T) { simtest.Run(t, testReadFails) }
+
+func testReadFails(t *testing.T) {
 	r := openReplica(t, Config{TailBytes: 1, Group: raftlog.Config{RingBytes: 1}})
 	pub, told := r.session(t, "anna")
 	send(t, pub, told, 1, "lobby")
@@ -484,12 +500,15 @@ func TestReadFails(t *testing.T) {
 	}
 }
 
-func TestPlaceAndHead(t *testing.T) {
+func TestPlaceAndHead(t *testing.T) { simtest.Run(t, testPlaceAndHead) }
+
+func testPlaceAndHead(t *testing.T) {
 	r := openReplica(t, Config{})
 	pub, told := r.session(t, "anna")
 	var times []int64
 	for c := range Counter(3) {
 		times = append(times, send(t, pub, told, c+1, "lobby")[0].Time)
+		time.Sleep(ms)
 	}
 	ctx := deadline(t)
 	for _, tt := range []struct {
@@ -505,12 +524,10 @@ func TestPlaceAndHead(t *testing.T) {
 		{"at the last", "lobby", times[2], "1 3 3"},
 		{"after the last", "lobby", times[2] + 1, "1 3 4"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			first, last, at, err := r.SeqAt(ctx, tt.room, tt.time)
-			if got := fmt.Sprint(first, last, at); err != nil || got != tt.want {
-				t.Errorf("got %s, %v, want %s", got, err, tt.want)
-			}
-		})
+		first, last, at, err := r.SeqAt(ctx, tt.room, tt.time)
+		if got := fmt.Sprint(first, last, at); err != nil || got != tt.want {
+			t.Errorf("%s: got %s, %v, want %s", tt.name, got, err, tt.want)
+		}
 	}
 	for _, tt := range []struct {
 		room string
@@ -522,9 +539,7 @@ func TestPlaceAndHead(t *testing.T) {
 		{"nowhere", 1, 0, false}, {"nowhere", 2, 0, true},
 	} {
 		var beyond *BeyondHeadError
-		var err error
-		until(t, "an answer", func() bool { err = r.CheckBeyond(ctx, tt.room, tt.next); return !errors.Is(err, ErrUnavailable) })
-		switch {
+		switch err := r.CheckBeyond(ctx, tt.room, tt.next); {
 		case !tt.fail && err != nil:
 			t.Errorf("%s from %d: %v", tt.room, tt.next, err)
 		case tt.fail && (!errors.As(err, &beyond) || *beyond != BeyondHeadError{tt.room, tt.next, tt.head}):
@@ -546,38 +561,37 @@ func TestPlaceAndHead(t *testing.T) {
 
 // TestSessionExpiry checks that sessions expire by the clock of the log, whether publishes or only
 // ticks advance it.
-func TestSessionExpiry(t *testing.T) {
-	r := openReplica(t, Config{SessionTTL: time.Nanosecond})
+func TestSessionExpiry(t *testing.T) { simtest.Run(t, testSessionExpiry) }
+
+func testSessionExpiry(t *testing.T) {
+	const ttl = 10 * ms
+	r := openReplica(t, Config{SessionTTL: ttl})
 	expired, told := r.session(t, "anna")
-	r.session(t, "ben") // advances the clock
+	time.Sleep(ttl)
+	if r.session(t, "ben"); r.Status().Sessions != 2 {
+		t.Error("a session has expired before it was idle for longer than its TTL")
+	}
+	time.Sleep(time.Nanosecond)
 	publishTo(expired, 1, 2)
 	if ev, ok := told.next(t).(Refusal); !ok || ev.Counter != 1 || !errors.Is(ev.Err, ErrSessionExpired) || ev.Maybe {
 		t.Errorf("got %+v, want a refusal because the session has expired", ev)
 	}
 	r.session(t, "eve")
-	idle := func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.mu.applied = time.Time{}
-	}
-	for range 2 { // the first tick may have the same time, to the nanosecond
-		idle()
-		r.expire()
-		r.barrier(t)
-	}
+	time.Sleep(2 * maxClockStep) // The leader checks once per step whether the log has been idle for a step.
+	synctest.Wait()
 	if n := r.Status().Sessions; n != 0 {
 		t.Errorf("%d sessions are left, want none", n)
 	}
 	last := r.Status().HashIndex
-	idle()
-	r.expire()
-	r.barrier(t)
+	time.Sleep(time.Minute)
 	if got := r.Status().HashIndex; got != last {
 		t.Errorf("a tick was proposed at %d although there are no sessions", got)
 	}
 }
 
-func TestOverload(t *testing.T) {
+func TestOverload(t *testing.T) { simtest.Run(t, testOverload) }
+
+func testOverload(t *testing.T) {
 	r := openReplica(t, Config{QueueBytes: 5 * (itemCost + 2)})
 	pub, told := r.session(t, "anna")
 	const many = 10_000
@@ -612,7 +626,9 @@ func TestOverload(t *testing.T) {
 
 // TestCloseAnswers calls Close while many are publishing. Every publisher must get an answer that
 // agrees with the log.
-func TestCloseAnswers(t *testing.T) {
+func TestCloseAnswers(t *testing.T) { simtest.Run(t, testCloseAnswers) }
+
+func testCloseAnswers(t *testing.T) {
 	r := openReplica(t, Config{})
 	const publishers = 4
 	var running sync.WaitGroup
@@ -697,7 +713,9 @@ func TestCloseAnswers(t *testing.T) {
 
 // TestForeignEntries checks that malformed entries are skipped, and that an entry of a later
 // version stops the node. The node must apply nothing after it.
-func TestForeignEntries(t *testing.T) {
+func TestForeignEntries(t *testing.T) { simtest.Run(t, testForeignEntries) }
+
+func testForeignEntries(t *testing.T) {
 	r := openReplica(t, Config{})
 	pub, told := r.session(t, "anna")
 	send(t, pub, told, 1, "lobby")
@@ -723,7 +741,9 @@ func TestForeignEntries(t *testing.T) {
 	}
 }
 
-func TestStale(t *testing.T) {
+func TestStale(t *testing.T) { simtest.Run(t, testStale) }
+
+func testStale(t *testing.T) {
 	r := openReplica(t, Config{})
 	r.checkStale()
 	if r.Stale() {
@@ -741,7 +761,9 @@ func TestStale(t *testing.T) {
 	}
 }
 
-func TestWatchMeasures(t *testing.T) {
+func TestWatchMeasures(t *testing.T) { simtest.Run(t, testWatchMeasures) }
+
+func testWatchMeasures(t *testing.T) {
 	metrics := NewMetrics()
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(metrics.Collectors()...)
@@ -790,7 +812,9 @@ func TestWatchMeasures(t *testing.T) {
 	}
 }
 
-func TestOpenFails(t *testing.T) {
+func TestOpenFails(t *testing.T) { simtest.Run(t, testOpenFails) }
+
+func testOpenFails(t *testing.T) {
 	r := openReplica(t, Config{})
 	cfg := r.Partition.cfg
 	r.close(t)
@@ -800,10 +824,10 @@ func TestOpenFails(t *testing.T) {
 	}
 }
 
-// stuckFS blocks syncs while stuck is locked.
+// stuckFS blocks syncs while it has a channel that is still open.
 type stuckFS struct {
 	vfs.FS
-	stuck sync.RWMutex
+	stuck atomic.Pointer[chan struct{}]
 }
 
 type stuckFile struct {
@@ -823,27 +847,34 @@ func (f *stuckFS) file(file vfs.File, err error) (vfs.File, error) {
 }
 
 func (f stuckFile) Sync() error {
-	f.fs.stuck.RLock()
-	defer f.fs.stuck.RUnlock()
+	if stuck := f.fs.stuck.Load(); stuck != nil {
+		<-*stuck
+	}
 	return f.File.Sync()
 }
 
 // TestStaleWhileStalled checks that a node whose disk does not answer sends its subscribers to
 // other nodes.
-func TestStaleWhileStalled(t *testing.T) {
+func TestStaleWhileStalled(t *testing.T) { simtest.Run(t, testStaleWhileStalled) }
+
+func testStaleWhileStalled(t *testing.T) {
 	disk := &stuckFS{FS: crashfs.NoSync}
 	r := openReplica(t, Config{Group: raftlog.Config{FS: disk}})
 	pub, told := r.session(t, "anna")
 	send(t, pub, told, 1, "lobby")
-	disk.stuck.Lock()
+	stuck := make(chan struct{})
+	disk.stuck.Store(&stuck)
 	pub.Publish(2, 2, nil, []byte("lobby"), []byte("x"))
-	until(t, "the log stalls", func() bool { return r.group.Status().Stalled })
+	time.Sleep(time.Second + ms) // A write may take one second.
+	if !r.group.Status().Stalled {
+		t.Error("the log has not stalled")
+	}
 	r.checkStale()
 	if !r.Stale() {
 		t.Error("the replica is not stale although its log is stalled")
 	}
 	arrived := r.await(t, "lobby", 2)
-	disk.stuck.Unlock()
+	close(stuck)
 	told.next(t) // may come before the disk has answered
 	if !receive(t, arrived) {
 		t.Error("a message that was written when the disk answered again was not found")

@@ -12,9 +12,11 @@ import (
 	"time"
 	"weak"
 
+	"pgregory.net/rapid"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition/drift"
 	"github.com/roomlog/roomlog/raftlog"
-	"pgregory.net/rapid"
 )
 
 // fakeLog accepts proposals. The test decides their outcome.
@@ -334,7 +336,9 @@ func TestProposerNotLeading(t *testing.T) {
 
 // TestProposerForgets checks that an idle proposer keeps nothing of the last entry. Otherwise it
 // would keep a publisher in memory, and with it a connection.
-func TestProposerForgets(t *testing.T) {
+func TestProposerForgets(t *testing.T) { simtest.Run(t, testProposerForgets) }
+
+func testProposerForgets(t *testing.T) {
 	f := startFakeLog(1 << 20)
 	defer f.end()
 	pub := func() weak.Pointer[Publisher] {
@@ -348,10 +352,9 @@ func TestProposerForgets(t *testing.T) {
 		}
 		return weak.Make(pub)
 	}()
-	for end := time.Now().Add(time.Minute); pub.Value() != nil; runtime.GC() {
-		if time.Now().After(end) {
-			t.Fatal("the publisher is still in memory")
-		}
+	synctest.Wait()
+	if runtime.GC(); pub.Value() != nil {
+		t.Error("the publisher is still in memory")
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
 
 // seen reads a room from seq next on, as a subscriber would: "1=a 2-3=gone 4=d", where gone means a gap
@@ -45,7 +47,9 @@ func (r *replica) seen(t *testing.T, room string, next Seq) string {
 
 // TestRedact takes messages out of rooms. No reader gets them any more, whether it reads from memory,
 // from the log, or after a restart.
-func TestRedact(t *testing.T) {
+func TestRedact(t *testing.T) { simtest.Run(t, testRedact) }
+
+func testRedact(t *testing.T) {
 	var told []string
 	r := openReplica(t, Config{Level: func() Level { return TopLevel }, Redacted: func(room string) { told = append(told, room) }})
 	pub, answers := r.session(t, "anna")
@@ -114,7 +118,9 @@ func TestRedact(t *testing.T) {
 }
 
 // TestRedactNeedsAllMembers: as TestGuardsNeedAllMembers.
-func TestRedactNeedsAllMembers(t *testing.T) {
+func TestRedactNeedsAllMembers(t *testing.T) { simtest.Run(t, testRedactNeedsAllMembers) }
+
+func testRedactNeedsAllMembers(t *testing.T) {
 	var known atomic.Uint64
 	known.Store(uint64(levelRedact) - 1)
 	r := openReplica(t, Config{Level: func() Level { return Level(known.Load()) }})
@@ -195,26 +201,30 @@ func TestReadWhileMessagesGo(t *testing.T) {
 		"trimmed": func(t *testing.T, r *replica) { r.trim(t, r.checkpoint(t)) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := openReplica(t, Config{Level: func() Level { return TopLevel }})
-			pub, told := r.session(t, "anna")
-			send(t, pub, told, 1, "lobby", "lobby", "lobby")
-			if err := r.Redact(t.Context(), "lobby", 2, 2); err != nil {
-				t.Fatal(err)
-			}
-			batch, err := r.readLog("lobby", 1, 1<<20)
-			if err != nil || len(batch.Blocks) == 0 {
-				t.Fatalf("%+v, %v", batch, err)
-			}
-			remove(t, r)
-			if batch = r.asOfNow("lobby", 1, batch); batch.Gap == nil || *batch.Gap != (Gap{1, 3}) || batch.Next != 4 || len(batch.Blocks) > 0 {
-				t.Errorf("the reader gets %+v, want a gap from 1 to 3", batch)
-			}
+			simtest.Run(t, func(t *testing.T) {
+				r := openReplica(t, Config{Level: func() Level { return TopLevel }})
+				pub, told := r.session(t, "anna")
+				send(t, pub, told, 1, "lobby", "lobby", "lobby")
+				if err := r.Redact(t.Context(), "lobby", 2, 2); err != nil {
+					t.Fatal(err)
+				}
+				batch, err := r.readLog("lobby", 1, 1<<20)
+				if err != nil || len(batch.Blocks) == 0 {
+					t.Fatalf("%+v, %v", batch, err)
+				}
+				remove(t, r)
+				if batch = r.asOfNow("lobby", 1, batch); batch.Gap == nil || *batch.Gap != (Gap{1, 3}) || batch.Next != 4 || len(batch.Blocks) > 0 {
+					t.Errorf("the reader gets %+v, want a gap from 1 to 3", batch)
+				}
+			})
 		})
 	}
 }
 
 // TestRestoreForgetsCopies: a snapshot need not list what was redacted, if that has been trimmed, too.
-func TestRestoreForgetsCopies(t *testing.T) {
+func TestRestoreForgetsCopies(t *testing.T) { simtest.Run(t, testRestoreForgetsCopies) }
+
+func testRestoreForgetsCopies(t *testing.T) {
 	var told []string
 	r := openReplica(t, Config{Redacted: func(room string) { told = append(told, room) }})
 	w := r.Watch("lobby", noCursor{})

@@ -9,6 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition/drift"
 	"github.com/roomlog/roomlog/raftlog"
 )
@@ -67,7 +68,9 @@ func stagesOf(spans []drift.Span) string {
 }
 
 // TestTraceOfAPublish checks what is told about a message on the node that it was published to.
-func TestTraceOfAPublish(t *testing.T) {
+func TestTraceOfAPublish(t *testing.T) { simtest.Run(t, testTraceOfAPublish) }
+
+func testTraceOfAPublish(t *testing.T) {
 	r, trips := traced(t, Config{})
 	before := time.Now()
 	pub, told := r.session(t, "anna")
@@ -98,7 +101,9 @@ func TestTraceOfAPublish(t *testing.T) {
 }
 
 // TestTraceOfWrites checks that a message in many connections does not make as many spans.
-func TestTraceOfWrites(t *testing.T) {
+func TestTraceOfWrites(t *testing.T) { simtest.Run(t, testTraceOfWrites) }
+
+func testTraceOfWrites(t *testing.T) {
 	r, trips := traced(t, Config{})
 	w := r.Watch("lobby", cursorAt(1, ""))
 	defer w.Leave()
@@ -125,7 +130,9 @@ func TestTraceOfWrites(t *testing.T) {
 
 // TestTraceOfACopy checks what a replica tells about an entry that another node has proposed. Its spans
 // have the leader's time.
-func TestTraceOfACopy(t *testing.T) {
+func TestTraceOfACopy(t *testing.T) { simtest.Run(t, testTraceOfACopy) }
+
+func testTraceOfACopy(t *testing.T) {
 	const ahead = time.Hour
 	r, trips := traced(t, Config{Ahead: func(string) time.Duration { return ahead }})
 	r.cancel() // no other goroutine looks
@@ -179,7 +186,9 @@ func TestTraceOfACopy(t *testing.T) {
 }
 
 // TestNothingIsTraced checks that a Tracer that is off is not told anything.
-func TestNothingIsTraced(t *testing.T) {
+func TestNothingIsTraced(t *testing.T) { simtest.Run(t, testNothingIsTraced) }
+
+func testNothingIsTraced(t *testing.T) {
 	r, trips := traced(t, Config{})
 	r.tracer.Follow(0)
 	w := r.Watch("lobby", cursorAt(1, ""))

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/raftlog"
 )
 
@@ -26,7 +27,9 @@ func (c *wokenCursor) Wake() {
 
 // TestWait checks that a waiting cursor is woken once: by Apply if there are few, by the waker if
 // there are many. A cursor that has something to read does not wait.
-func TestWait(t *testing.T) {
+func TestWait(t *testing.T) { simtest.Run(t, testWait) }
+
+func testWait(t *testing.T) {
 	r := openReplica(t, Config{})
 	pub, told := r.session(t, "anna")
 	send(t, pub, told, 1, "lobby")
@@ -67,7 +70,9 @@ func TestWait(t *testing.T) {
 
 // TestWaitStale checks that no cursor waits in a replica without a leader, and that waiting cursors
 // are woken when the leader is lost.
-func TestWaitStale(t *testing.T) {
+func TestWaitStale(t *testing.T) { simtest.Run(t, testWaitStale) }
+
+func testWaitStale(t *testing.T) {
 	r := openReplica(t, Config{})
 	c := newWokenCursor()
 	w := r.Watch("lobby", c)
@@ -89,7 +94,9 @@ func TestWaitStale(t *testing.T) {
 }
 
 // TestWaitAgainstApply checks that no wake-up is lost, however Wait and Apply coincide.
-func TestWaitAgainstApply(t *testing.T) {
+func TestWaitAgainstApply(t *testing.T) { simtest.Run(t, testWaitAgainstApply) }
+
+func testWaitAgainstApply(t *testing.T) {
 	r := openReplica(t, Config{Group: raftlog.Config{RingBytes: 1 << 20}})
 	const messages, cursors = 200, 20
 	arrived := make(chan struct{}, cursors)
@@ -127,7 +134,9 @@ func TestWaitAgainstApply(t *testing.T) {
 
 // TestRetire checks that a replica which leaves its node sends its readers away, waits for them, and
 // says so to those that come too late.
-func TestRetire(t *testing.T) {
+func TestRetire(t *testing.T) { simtest.Run(t, testRetire) }
+
+func testRetire(t *testing.T) {
 	r := openReplica(t, Config{TailBytes: 1, Group: raftlog.Config{RingBytes: 1}})
 	pub, events := r.session(t, "a")
 	send(t, pub, events, 1, "lobby")

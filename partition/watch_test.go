@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/partition/drift"
 )
 
@@ -28,7 +29,9 @@ func (c *testCursor) Wake()        {}
 
 // TestLag checks that the lag of a cursor is that of the first message that it lacks, whether that
 // is in the tail, among the newest places, or in a closed chunk.
-func TestLag(t *testing.T) {
+func TestLag(t *testing.T) { simtest.Run(t, testLag) }
+
+func testLag(t *testing.T) {
 	r := openReplica(t, Config{TailBytes: 1000})
 	pub, told := r.session(t, "anna")
 	c := Counter(1)
@@ -36,6 +39,7 @@ func TestLag(t *testing.T) {
 		for range n {
 			send(t, pub, told, c, room)
 			c++
+			time.Sleep(ms) // so that the messages differ in age
 		}
 	}
 	publish(20, "lobby")
@@ -64,30 +68,30 @@ func TestLag(t *testing.T) {
 		{"in the closed chunk", hot - 1, 21, false},
 		{"at the start of the room", 1, 40, true},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			w := r.Watch("lobby", cursorAt(tt.next, "anna's"))
-			defer w.Leave()
-			var lags []lag
-			r.eachLag(now, func(l lag) { lags = append(lags, l) })
-			if tt.behind == 0 {
-				if len(lags) != 0 {
-					t.Errorf("%+v", lags)
-				}
-				return
+		w := r.Watch("lobby", cursorAt(tt.next, "anna's"))
+		var lags []lag
+		r.eachLag(now, func(l lag) { lags = append(lags, l) })
+		w.Leave()
+		if tt.behind == 0 {
+			if len(lags) != 0 {
+				t.Errorf("%s: %+v", tt.name, lags)
 			}
-			age := time.Duration(now.UnixNano() - r.messageTime(t, "lobby", tt.next))
-			if len(lags) != 1 || lags[0].next != tt.next || lags[0].behind != tt.behind || lags[0].age < age || tt.exact && lags[0].age != age {
-				t.Errorf("%+v, want a lag of %d messages and %v", lags, tt.behind, age)
-			}
-			if waited := lags[0].readable; tt.next >= inTail && (waited > age || waited < age-time.Minute) || tt.next < inTail && waited != lags[0].age {
-				t.Errorf("the message has been readable for %v, its age is %v", waited, age)
-			}
-		})
+			continue
+		}
+		age := time.Duration(now.UnixNano() - r.messageTime(t, "lobby", tt.next))
+		if len(lags) != 1 || lags[0].next != tt.next || lags[0].behind != tt.behind || lags[0].age < age || tt.exact && lags[0].age != age {
+			t.Fatalf("%s: %+v, want a lag of %d messages and %v", tt.name, lags, tt.behind, age)
+		}
+		if waited := lags[0].readable; waited != lags[0].age { // A single replica applies a message at once.
+			t.Errorf("%s: the message has been readable for %v, want %v", tt.name, waited, lags[0].age)
+		}
 	}
 }
 
 // TestLagOfTrimmed checks that trimmed messages do not count as lag.
-func TestLagOfTrimmed(t *testing.T) {
+func TestLagOfTrimmed(t *testing.T) { simtest.Run(t, testLagOfTrimmed) }
+
+func testLagOfTrimmed(t *testing.T) {
 	r := openReplica(t, Config{})
 	pub, told := r.session(t, "anna")
 	send(t, pub, told, 1, "lobby", "lobby")
@@ -107,7 +111,9 @@ func TestLagOfTrimmed(t *testing.T) {
 
 // TestDriftOfMany checks that with more rooms and cursors than fit in a page, all are counted, the
 // worst are reported, and those that leave are removed.
-func TestDriftOfMany(t *testing.T) {
+func TestDriftOfMany(t *testing.T) { simtest.Run(t, testDriftOfMany) }
+
+func testDriftOfMany(t *testing.T) {
 	r := openReplica(t, Config{Objective: time.Hour})
 	pub, told := r.session(t, "anna")
 	const rooms = viewPage + 50
@@ -123,17 +129,19 @@ func TestDriftOfMany(t *testing.T) {
 	for i := range 2*viewPage + 7 {
 		watches = append(watches, r.Watch("room-007", cursorAt(1, fmt.Sprintf("client-%03d", i))))
 	}
+	const backlog = 5 * ms
+	time.Sleep(backlog)
 	watches[40].Delivered(time.Now(), []Block{{First: 2, Last: 2, Time: time.Now().Add(-time.Minute).UnixNano()}})
 	watches[50].Delivered(time.Now(), []Block{{First: 2, Last: 2, Time: time.Now().Add(-time.Second).UnixNano()}})
 
 	st, worst, cursors := r.Drift(3)
-	if st.Subscribers != len(watches) || st.Backlog <= 0 || st.Partition != 3 || !st.Leading || st.Leader != "n1" || !st.InObjective {
+	if st.Subscribers != len(watches) || st.Backlog != backlog || st.Partition != 3 || !st.Leading || st.Leader != "n1" || !st.InObjective {
 		t.Errorf("%+v", st)
 	}
 	if len(worst) != 3 || worst[0].Room != "room-040" || worst[1].Room != "room-050" || worst[2].Room != "room-007" {
 		t.Fatalf("the worst rooms are %+v", worst)
 	}
-	if worst[2].Subscribers != 2*viewPage+8 || worst[2].Backlog <= 0 || worst[0].Backlog != 0 {
+	if worst[2].Subscribers != 2*viewPage+8 || worst[2].Backlog != backlog || worst[0].Backlog != 0 {
 		t.Errorf("%+v", worst)
 	}
 	if len(cursors) != 3 || cursors[0].Client != "client-000" || cursors[2].Client != "client-002" || cursors[0].Behind != 1 || cursors[0].Room != "room-007" {
@@ -164,7 +172,9 @@ func TestDriftOfMany(t *testing.T) {
 }
 
 // TestLeavesWhileLooked checks that Drift is safe while cursors come and go.
-func TestLeavesWhileLooked(t *testing.T) {
+func TestLeavesWhileLooked(t *testing.T) { simtest.Run(t, testLeavesWhileLooked) }
+
+func testLeavesWhileLooked(t *testing.T) {
 	r := openReplica(t, Config{})
 	pub, told := r.session(t, "anna")
 	send(t, pub, told, 1, "lobby")
@@ -191,7 +201,9 @@ func TestLeavesWhileLooked(t *testing.T) {
 // TestCountLag checks how a connection that takes nothing counts: each message once, and the oldest
 // one at every look. A connection that lags only for a moment does not count, and neither does one
 // that reads older messages.
-func TestCountLag(t *testing.T) {
+func TestCountLag(t *testing.T) { simtest.Run(t, testCountLag) }
+
+func testCountLag(t *testing.T) {
 	r := openReplica(t, Config{})
 	pub, told := r.session(t, "anna")
 	send(t, pub, told, 1, "lobby")
@@ -245,7 +257,9 @@ func TestCountLag(t *testing.T) {
 
 // TestLagCounts checks that the p99 of a subscriber that takes nothing grows with its lag, even if
 // thousands of messages arrive per second.
-func TestLagCounts(t *testing.T) {
+func TestLagCounts(t *testing.T) { simtest.Run(t, testLagCounts) }
+
+func testLagCounts(t *testing.T) {
 	r := openReplica(t, Config{})
 	r.cancel() // no other goroutine looks
 	r.tasks.Wait()
@@ -279,7 +293,9 @@ func BenchmarkDelivered(b *testing.B) {
 
 // TestDriftByTheLeadersClock checks drift and lag when the leader's clock, which sets the time of
 // messages, is fast or slow compared to the clock of this node.
-func TestDriftByTheLeadersClock(t *testing.T) {
+func TestDriftByTheLeadersClock(t *testing.T) { simtest.Run(t, testDriftByTheLeadersClock) }
+
+func testDriftByTheLeadersClock(t *testing.T) {
 	for _, ahead := range []time.Duration{time.Minute, -time.Minute} {
 		r := openReplica(t, Config{Ahead: func(node string) time.Duration { return map[string]time.Duration{"n1": ahead}[node] }})
 		pub, told := r.session(t, "anna")

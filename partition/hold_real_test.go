@@ -1,3 +1,5 @@
+//go:build real && linux
+
 package partition
 
 import (
@@ -34,17 +36,14 @@ func (l *meteredLock) Unlock() {
 	l.Locker.Unlock()
 }
 
-// TestCheckpointHoldsNobody checks a checkpoint with a million rooms and a full session table.
+// TestRealCheckpointHoldsNobody checks a checkpoint with a million rooms and a full session table.
 // Applying it takes less than a millisecond, and so does each step in which the snapshot is
 // written, because other goroutines wait for them. A garbage collection may extend single steps, so
 // the test uses the 99th percentile.
-func TestCheckpointHoldsNobody(t *testing.T) {
+func TestRealCheckpointHoldsNobody(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	rooms, limit := 1_000_000, time.Millisecond
-	if underRace {
-		rooms, limit = 100_000, 20*time.Millisecond
-	}
+	const rooms, limit = 1_000_000, time.Millisecond
 	m := NewMachine()
 	fill(t, m, rooms, 1)
 	ids := make([]SessionID, maxSessions)

@@ -1,6 +1,0 @@
-//go:build race
-
-package partition
-
-// underRace is true because the race detector makes every memory access about ten times as slow.
-const underRace = true
