@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/roomlog/roomlog/internal/lab/clustertest"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/internal/node"
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
-func TestControlGroup(t *testing.T) {
-	t.Parallel()
+func TestControlGroup(t *testing.T) { simtest.Run(t, testControlGroup) }
+
+func testControlGroup(t *testing.T) {
 	var dir string
 	c := clustertest.Start(t, 1, 1, func(cfg *node.Config) { dir = cfg.DataDir })
 	c.Until("the members can change", func() bool { return c.Node("n1").InitCluster(t.Context()) == nil })

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/roomlog/roomlog/internal/lab/clustertest"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/internal/node"
 	"github.com/roomlog/roomlog/raftlog"
 	"github.com/roomlog/roomlog/transport/wire"
@@ -22,7 +23,12 @@ import (
 
 func TestStoppedNode(t *testing.T) {
 	t.Parallel()
-	dir := stopped(t)
+	dir := t.TempDir()
+	simtest.RunSerial(t, func(t *testing.T) {
+		if err := os.CopyFS(dir, os.DirFS(stopped(t))); err != nil { // The original is removed with the bubble.
+			t.Fatal(err)
+		}
+	})
 	for name, f := range map[string]func(*testing.T, string){"faults": testFaults, "no faults": testNoFaults, "against": testAgainst, "first segment": testFirstSegment} {
 		t.Run(name, func(t *testing.T) {
 			own := filepath.Join(t.TempDir(), "n1")
@@ -48,7 +54,7 @@ func stopped(t *testing.T) string {
 		room += "!"
 	}
 	cl := c.Client("p")
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	snapshot, more := uint64(0), 0
 	for more < 6 {
