@@ -59,7 +59,13 @@ func TestLongHundredthNode(t *testing.T) {
 // TestLongOneNodeMayAlwaysDie goes on where TestOneNodeMayAlwaysDie ends.
 func TestLongOneNodeMayAlwaysDie(t *testing.T) {
 	t.Parallel()
-	for seed := uint64(fewSeeds); seed < manySeeds; seed++ {
+	for seed := uint64(fewSeeds); seed < 200; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { t.Parallel(); randomLife(t, seed) })
 	}
+}
+
+// TestLongPlace goes on where TestPlace ends.
+func TestLongPlace(t *testing.T) {
+	t.Parallel()
+	placeRandomStates(t, fewStates, 2000)
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-const fewSeeds, manySeeds = 60, 200 // TestLongOneNodeMayAlwaysDie plays the rest
+const fewSeeds = 30 // TestLongOneNodeMayAlwaysDie plays more
 
 // Whatever operators do, and whenever a node dies: with at most one node away, every partition
 // has a majority. Steps are checked one by one in sim.take.
@@ -119,8 +119,13 @@ func randomState(rnd *rand.Rand) (*State, Health) {
 	return s, h
 }
 
-func TestPlace(t *testing.T) {
-	for seed := range uint64(2000) {
+const fewStates = 400 // TestLongPlace checks more
+
+func TestPlace(t *testing.T) { placeRandomStates(t, 0, fewStates) }
+
+// placeRandomStates checks that the plan for a random state is deterministic, valid and complete.
+func placeRandomStates(t *testing.T, fromSeed, toSeed uint64) {
+	for seed := fromSeed; seed < toSeed; seed++ {
 		s, h := randomState(rand.New(rand.NewPCG(seed, 1)))
 		plan := Place(s, h)
 		if len(plan.Wanted) == 0 {
