@@ -62,6 +62,10 @@ func exists(name string) bool {
 
 func TestLinks(t *testing.T) {
 	pages := files(t, ".md")
+	anchorsOf := map[string][]string{}
+	for name, text := range pages {
+		anchorsOf[name] = anchors(text)
+	}
 	for name, text := range pages {
 		for _, m := range link.FindAllStringSubmatch(fenced.ReplaceAllString(text, ""), -1) {
 			if strings.Contains(m[1], "://") {
@@ -74,7 +78,7 @@ func TestLinks(t *testing.T) {
 			}
 			if !exists(file) {
 				t.Errorf("%s: there is no %s", name, m[1])
-			} else if anchor != "" && !slices.Contains(anchors(pages[file]), anchor) {
+			} else if anchor != "" && !slices.Contains(anchorsOf[file], anchor) {
 				t.Errorf("%s: %s has no heading #%s", name, file, anchor)
 			}
 		}
