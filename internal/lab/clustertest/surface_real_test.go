@@ -240,7 +240,9 @@ func (s *surface) settings() {
 			s.add("config %s", set.Key)
 		}
 	}
-	for _, env := range [][]string{env, {"ROOMLOG_TOKEN_FILE=" + path}} {
+	tokenFile := filepath.Join(s.tb.TempDir(), "token")
+	s.must(os.WriteFile(tokenFile, []byte(s.Layout().Token), 0o600))
+	for _, env := range [][]string{env, {"ROOMLOG_TOKEN_FILE=" + tokenFile}} {
 		cmd := exec.Command(s.binary, "config", "-o", "json")
 		cmd.Env = env
 		out, _ := cmd.Output() // an error is expected: the values are wrong
