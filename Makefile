@@ -193,7 +193,8 @@ arrows:
 	go test -count=1 ./internal/lab/arrows
 
 # Programs written for a released commit must still compile, so only additions pass. The first release promises package
-# client, and later ones promise every importable package. Their commands and lab are deleted to save compiling them.
+# client, and later ones promise every importable package. Their commands and lab are deleted to save compiling them, and
+# their tests are left out because a directory with only tests is not importable.
 api:
 	@tmp=$$(mktemp -d); trap 'rm -rf "$$tmp"' EXIT; \
 	GOBIN="$$tmp" go install $(APIDIFF); module=$$(go list -m); \
@@ -201,7 +202,7 @@ api:
 		mode=-m; path=$$module; \
 		if [ $$commit = $(firstword $(RELEASED)) ]; then mode=; path=$$module/client; fi; \
 		old="$$tmp/$$commit"; mkdir "$$old"; \
-		git archive $$commit | tar -xC "$$old" || { \
+		git archive $$commit | tar -xC "$$old" --exclude "*_test.go" || { \
 			echo "commit $$commit is not in the git history: \"git fetch --unshallow\" completes a shallow clone"; exit 1; }; \
 		(cd "$$old" && rm -rf cmd internal/lab && "$$tmp/apidiff" $$mode -w api $$path); \
 		breaks=$$("$$tmp/apidiff" $$mode -incompatible "$$old/api" $$path 2>"$$tmp/log") || { cat "$$tmp/log"; exit 1; }; \
