@@ -15,6 +15,9 @@ func TestControlNoBoundaryRecord(t *testing.T) { simtest.Run(t, testControlNoBou
 
 func testControlNoBoundaryRecord(t *testing.T) {
 	c := newSmallCluster(t, 3, "n1", "n2")
+	// With the bug, the leader sends the snapshot again and again, each time on a new connection. That must take
+	// time, or the timeout below would never expire.
+	c.net.set(func() { c.net.dialTime = 100 * time.Millisecond })
 	c.compact("a")
 	n := c.open("n3")
 	c.publish("last")

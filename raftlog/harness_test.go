@@ -82,6 +82,8 @@ type network struct {
 	layers  map[string]*pipeLayer
 	conns   map[net.Conn][2]string // both ends of each pipe, with its direction
 	waiting map[string]int         // calls in WaitUp, by waiting node
+
+	dialTime time.Duration // how long it takes to connect
 }
 
 func newNetwork(e *events) *network {
@@ -214,6 +216,10 @@ var errCut = errors.New("no way there")
 
 func (l *pipeLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	n, to := l.network, string(address)
+	n.mu.Lock()
+	dialTime := n.dialTime
+	n.mu.Unlock()
+	time.Sleep(dialTime)
 	here, there := net.Pipe()
 	n.mu.Lock()
 	target := n.layers[to]

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/roomlog/roomlog/internal/lab/simtest"
 )
@@ -131,14 +132,27 @@ func TestStableStoreIsMadeWhole(t *testing.T) {
 // TestStableStoreSharesTransactions checks that groups that write at the same time share
 // transactions. Each write must be on disk when it returns.
 func TestStableStoreSharesTransactions(t *testing.T) {
+	simtest.Run(t, testStableStoreSharesTransactions)
+}
+
+func testStableStoreSharesTransactions(t *testing.T) {
 	const groups, rounds = 16, 20
+	writeConcurrently(t, groups, rounds, nil) // Groups arrive at any moment of a transaction, so the number varies.
+	if n := writeConcurrently(t, groups, rounds, func() { time.Sleep(time.Millisecond) }); n != rounds {
+		t.Errorf("%d writes to a slow disk took %d transactions, want %d", groups*rounds, n, rounds)
+	}
+}
+
+// writeConcurrently has each group write to a new store once per round, and returns the number of transactions.
+func writeConcurrently(t *testing.T, groups uint32, rounds uint64, slow func()) uint64 {
 	path := filepath.Join(t.TempDir(), "stable.db")
 	s := openTestStable(t, path)
+	s.slow = slow
 	before := transaction(t, path)
 	var all sync.WaitGroup
-	for id := range uint32(groups) {
+	for id := range groups {
 		all.Go(func() {
-			for round := range uint64(rounds) {
+			for round := range rounds {
 				if err := s.group(id).SetUint64(keyTerm, round); err != nil {
 					t.Error(err)
 				}
@@ -151,10 +165,7 @@ func TestStableStoreSharesTransactions(t *testing.T) {
 		})
 	}
 	all.Wait()
-	// Bolt may write at most as often as if half of the groups shared transactions.
-	if n := transaction(t, path) - before; n > groups*rounds/2 {
-		t.Errorf("%d writes took %d transactions", groups*rounds, n)
-	}
+	return transaction(t, path) - before
 }
 
 // TestStableStoreWritesAVoteAsOne checks that both halves of a vote reach the disk together. The
