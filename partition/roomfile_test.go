@@ -15,9 +15,12 @@ import (
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
+	"github.com/roomlog/roomlog/internal/lab/crashfs"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/raftlog"
 	"github.com/roomlog/roomlog/raftlog/vfs"
-	"pgregory.net/rapid"
 )
 
 func drawImage(t *rapid.T) *roomImage {
@@ -121,7 +124,7 @@ func TestCheckRoomFile(t *testing.T) {
 
 func testIndex(t *testing.T) *index {
 	ctx, cancel := context.WithCancel(t.Context())
-	x := &index{fs: vfs.OS, dir: t.TempDir(), group: ledgerGroup, log: slog.New(slog.DiscardHandler), ctx: ctx, tasks: new(sync.WaitGroup)}
+	x := &index{fs: crashfs.NoSync, dir: t.TempDir(), group: ledgerGroup, log: slog.New(slog.DiscardHandler), ctx: ctx, tasks: new(sync.WaitGroup)}
 	x.mu.cache, x.mu.rebuilds, x.mu.written = map[recordKey]*record{}, map[raftlog.Index]*rebuild{}, map[raftlog.Index]time.Time{}
 	t.Cleanup(func() { cancel(); x.stop(); x.tasks.Wait() })
 	return x
@@ -129,7 +132,9 @@ func testIndex(t *testing.T) *index {
 
 // TestIndexRebuilds checks that a missing or damaged file is rebuilt once, however many readers
 // need it. A failure is reported and not repeated at once.
-func TestIndexRebuilds(t *testing.T) {
+func TestIndexRebuilds(t *testing.T) { simtest.Run(t, testIndexRebuilds) }
+
+func testIndexRebuilds(t *testing.T) {
 	l := storedLedger()
 	x := testIndex(t)
 	begun, goOn := make(chan raftlog.Index, 10), make(chan error)
@@ -165,7 +170,7 @@ func TestIndexRebuilds(t *testing.T) {
 	if _, err := load(); !errors.Is(err, io.ErrClosedPipe) {
 		t.Errorf("after a failed rebuild: %v, want io.ErrClosedPipe", err)
 	}
-	x.mu.rebuilds[8].began = x.mu.rebuilds[8].began.Add(-rebuildAgain)
+	time.Sleep(rebuildAgain + time.Nanosecond)
 	rebuilt(nil)
 	c, err := load()
 	if err != nil || len(c.places) != 1 || len(c.drops) != 2 {
