@@ -27,7 +27,7 @@ func testLeaderDiskNearlyFull(t *testing.T) {
 	c.HandOver(0, "n1")
 	c.HandOver(1, "n2")
 	session := wire.SessionID{1}
-	if got := c.PublishRaw(session, true, 1, room, "first", "seq 1"); got != "seq 1" {
+	if got := c.PublishRaw(session, true, 1, room, "first"); got != "seq 1" {
 		t.Fatal(got)
 	}
 	elsewhere := &Publisher{Name: "elsewhere", Client: c.Client("elsewhere"), History: &c.History}
@@ -59,7 +59,7 @@ func testLeaderDiskNearlyFull(t *testing.T) {
 	c.HandOver(0, "n1")
 	elsewhere.Halt()
 	c.must(elsewhere.Wait())
-	if got := c.PublishRaw(session, false, 2, room, "second", "seq 3"); got != "seq 3" {
+	if got := c.PublishRaw(session, false, 2, room, "second"); got != "seq 3" {
 		t.Errorf("publish after there was space again: %s", got)
 	}
 	c.checkReplicas()
