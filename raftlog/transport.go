@@ -321,7 +321,9 @@ func (t *transport) ask(node string, make func() error) error {
 func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	var answer raft.TimeoutNowResponse
 	done := make(chan error, 1)
-	go func() { done <- t.NetworkTransport.TimeoutNow(id, target, req, &answer) }() // ends with its connection
+	go func() { // ends with its connection
+		done <- request(func() error { return t.NetworkTransport.TimeoutNow(id, target, req, &answer) })
+	}()
 	late := time.NewTimer(rpcTimeout)
 	defer late.Stop()
 	select {

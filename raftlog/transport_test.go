@@ -395,6 +395,8 @@ func testConnectionsThatHaveEnded(t *testing.T) {
 				rpc.Respond(&raft.RequestVoteResponse{Granted: true}, nil)
 			case *raft.RequestPreVoteRequest:
 				rpc.Respond(&raft.RequestPreVoteResponse{Granted: true}, nil)
+			case *raft.TimeoutNowRequest:
+				rpc.Respond(&raft.TimeoutNowResponse{}, nil)
 			default:
 				rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
 			}
@@ -406,6 +408,9 @@ func testConnectionsThatHaveEnded(t *testing.T) {
 		},
 		"pre-vote": func() error {
 			return from.RequestPreVote("b", "b", &raft.RequestPreVoteRequest{RPCHeader: header, Term: 4}, new(raft.RequestPreVoteResponse))
+		},
+		"leadership transfer": func() error {
+			return from.TimeoutNow("b", "b", &raft.TimeoutNowRequest{RPCHeader: header}, new(raft.TimeoutNowResponse))
 		},
 		"entries": func() error {
 			req := &raft.AppendEntriesRequest{RPCHeader: header, Term: 4, PrevLogEntry: 1}
