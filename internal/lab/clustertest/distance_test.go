@@ -45,7 +45,9 @@ func testDistantFullDisk(t *testing.T) {
 	c.Spread(farApart)
 	leader := c.Leader("lobby")
 	full.Store(leader)
-	c.Within(spaceCheck+6*farApart, "another node leads", func() bool { return c.Leader("lobby") != leader })
+	// The leader waits 50 ms for a quick answer from each voter, and 100 ms for its target to prepare. It takes one round
+	// trip to ask again, two to replace a connection that Spread has closed, half of one to transfer, and one to vote.
+	c.Within(spaceCheck+200*time.Millisecond+9*farApart/2+2*prompt, "another node leads", func() bool { return c.Leader("lobby") != leader })
 }
 
 // TestDistantBackup: a node makes sure that its copy is complete although the other voters are far away.
