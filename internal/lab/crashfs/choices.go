@@ -12,8 +12,6 @@ func (t *tracker) choices(open []*waiting, total int, rng *rand.Rand, yield func
 	switch {
 	case !c.all(false) || !c.all(true):
 		return false
-	case t.brief:
-		return true
 	case total <= t.explore.Exhaustive:
 		return every(total, func(mask uint) bool {
 			return c.effects(func(i int) bool { return mask>>i&1 == 1 })

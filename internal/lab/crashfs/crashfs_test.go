@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/roomlog/roomlog/raftlog/vfs"
 )
@@ -273,10 +272,6 @@ func TestMany(t *testing.T) {
 	e.Seed = 1
 	if other := shown(t, disk, e); slices.Equal(got, other) {
 		t.Error("another seed gave the same states")
-	}
-	e.Budget = time.Nanosecond
-	if brief := shown(t, disk, e); !slices.Equal(brief, []string{"a=ABCD456789", "a=xy"}) {
-		t.Errorf("states after the time limit: %q", brief)
 	}
 }
 

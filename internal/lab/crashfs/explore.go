@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 )
 
 // Explore says which crashes to examine. The zero value examines a crash after every
@@ -27,9 +26,6 @@ type Explore struct {
 	Exhaustive int
 	Samples    int // 8 if it is 0
 	Seed       uint64
-	// Budget limits the time, unless it is 0: after that, each crash shows only two
-	// states, with nothing and with everything that was not yet durable.
-	Budget time.Duration
 }
 
 // limit is the maximum length of each list of variants above, for one crash.
@@ -91,7 +87,6 @@ func (f *FS) Crashes(e Explore) iter.Seq[Crash] {
 		e.Samples = 8
 	}
 	return func(yield func(Crash) bool) {
-		began := time.Now()
 		t := &tracker{explore: e, durable: base.clone()}
 		for n := 0; n <= e.To; n++ {
 			what := "none"
@@ -101,9 +96,6 @@ func (f *FS) Crashes(e Explore) iter.Seq[Crash] {
 			}
 			if n < e.From {
 				continue
-			}
-			if e.Budget > 0 && time.Since(began) > e.Budget {
-				t.brief = true
 			}
 			if !t.crashes(n, func(c Crash) bool {
 				c.fs, c.what = f, what
@@ -141,7 +133,6 @@ type tracker struct {
 	explore Explore
 	durable *image
 	pending []*waiting
-	brief   bool
 }
 
 // waiting is an operation that is not durable yet.
