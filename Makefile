@@ -12,7 +12,7 @@ RELEASED := f3eda3b 3356f98
 # The same flags everywhere: what one target has compiled serves the others.
 export GOFLAGS := $(strip $(GOFLAGS) -trimpath)
 
-TESTTIME ?= 40m # bound on one package's tests: far more than they take, also on a busy machine
+TESTTIME ?= 20m # bound on one package's tests: far more than they take, also on a busy machine
 FUZZTIME ?= 10s # for each fuzz target
 SOAK ?= 10m     # how long "soak" and "soak-tests" repeat: 90s, 10m, 1h30m
 SEED ?= 1       # of the first run of "soak"
@@ -21,10 +21,10 @@ COUNT ?= 6      # runs of each, enough for benchstat
 RUNS ?= 3       # of each benchmark of the system
 CONTROL ?=      # which of "chaos-controls", with commas between them
 
-.PHONY: help setup build test test-long check demo demo-grow examples alerts dist dist-check web-conformance web-browser fuzz bench bench-storage bench-system bench-growth bench-peers soak soak-tests chaos-controls lint fmt fmt-check arrows api chaos-short mod-check
+.PHONY: help setup build test test-race test-long test-real simulate check demo demo-grow examples alerts dist dist-check web-conformance web-browser fuzz bench bench-storage bench-system bench-growth bench-peers soak soak-tests chaos-controls lint fmt fmt-check arrows api chaos-short mod-check
 
 help: ## print this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-15s %s\n", $$1, $$2 }' Makefile
 
 setup: ## install what building and testing need; may be repeated
 	@if ! command -v gcc >/dev/null && ! command -v clang >/dev/null; then \
@@ -50,27 +50,34 @@ setup: ## install what building and testing need; may be repeated
 build: ## compile bin/roomlog
 	go build -ldflags "-X main.version=$(VERSION)" -o bin/roomlog ./cmd/roomlog
 
-# Compilers beside a cluster take the processors it needs. So everything is compiled before
-# the first test runs, and the clusters come last: two at once for each processor, since they
-# mostly wait. Of the other packages two for each processor run at once, too, the longest ones
-# first.
-PROCESSORS = $$(getconf _NPROCESSORS_ONLN)
-COMPILE = go list -export ./cmd/roomlog >/dev/null; go list -export -race -test
-TEST = GORACE=atexit_sleep_ms=0 go test -race -timeout $(strip $(TESTTIME))
+# docs/TESTING.md describes the kinds of test. "lint" runs go vet, so the tests do not. Two packages run on each CPU,
+# because tests also wait for the disk.
+TEST = go test -vet=off -timeout $(strip $(TESTTIME))
+PARALLEL = -p $$(( 2 * $$(getconf _NPROCESSORS_ONLN) ))
+# The packages that have files named *_$(1)_test.go, with the build tag that these files need.
+tagged = -tags $(1) $(sort $(dir $(shell find . -name '*_$(1)_test.go')))
+# These packages start no goroutines, so the race detector would only slow them down.
+SEQUENTIAL := names|raftlog/vfs|internal/(certs|control|yamlfile|lab/(arrows|docs|chaos/(check|report)))
 
-test: ## all tests but the longest, with the race detector
-	@echo compiling; $(COMPILE) ./... >/dev/null
-	$(TEST) -p $$(( 2 * $(PROCESSORS) )) -parallel $$(( 2 * $(PROCESSORS) )) ./raftlog ./raftlog/segment ./cmd/roomlog $$(go list ./... | grep -v /internal/lab/clustertest$$)
-	$(TEST) -parallel $$(( 2 * $(PROCESSORS) )) ./internal/lab/clustertest
+test: ## unit tests, and cluster tests on virtual time; needs only Go
+	$(TEST) $(PARALLEL) ./...
 
-# They live in files named *_long_test.go with the build tag "long", as TestLong….
-LONG = -tags long $(sort $(dir $(shell find . -name '*_long_test.go')))
+test-race: ## the same tests with the race detector; needs a C compiler
+	GORACE=atexit_sleep_ms=0 $(TEST) $(PARALLEL) -race $$(go list ./... | grep -Ev '/($(SEQUENTIAL))$$')
 
-test-long: ## the longest stories, which "test" leaves out; one package after the other
-	@echo compiling; $(COMPILE) $(LONG) >/dev/null
-	$(TEST) -run '^TestLong' -p 1 -parallel $$(( 2 * $(PROCESSORS) )) $(LONG)
+test-long: ## the expensive tests on virtual time, and a few fixed seeds of the simulator
+	$(TEST) -run '^TestLong' $(call tagged,long)
 
-check: fmt-check lint api test test-long examples alerts web-conformance web-browser chaos-short mod-check ## what CI runs; changes no file
+# Compilers would take the CPUs from the real processes, so everything is compiled before the first test runs.
+test-real: ## the tests that need real processes, the kernel or the wall clock; some need root
+	@go list -export -test $(call tagged,real) >/dev/null
+	$(TEST) -run '^TestReal' -p 1 -parallel 4 $(call tagged,real)
+
+# SEED counts only if it is given: its default is that of "soak".
+simulate: ## seeded random faults on virtual time (SEED=7: that seed, with a trace; FOR=10m: new seeds for that long)
+	@go run ./internal/lab/simulator/simulate $(if $(filter-out file,$(origin SEED)),-seed '$(strip $(SEED))') $(if $(FOR),-for '$(FOR)')
+
+check: fmt-check lint api test test-race test-long test-real examples alerts web-conformance web-browser chaos-short mod-check ## what CI runs; changes no file
 
 examples: ## the tests of the applications in examples/, against real clusters
 	go vet -C examples/matchroom ./...
@@ -166,20 +173,20 @@ soak: build ## chaos runs of three and five nodes for SOAK, with one seed after 
 
 soak-tests: ## repeat the tests with real processes for SOAK, each with 50 power cuts
 	@mkdir -p out
-	go test -race -tags long -c -o out/clustertest.test ./internal/lab/clustertest
+	go test -tags real -c -o out/clustertest.test ./internal/lab/clustertest
 	@seconds=$(SECONDS_OF_SOAK); runs=0; SECONDS=0; \
 	while [ $$SECONDS -lt $$seconds ]; do \
-		(cd internal/lab/clustertest && ROOMLOG_POWERCUT_ROUNDS=50 ../../../out/clustertest.test -test.run '^Test(Long)?Processes' -test.timeout 15m); \
+		(cd internal/lab/clustertest && ROOMLOG_POWERCUT_ROUNDS=50 ../../../out/clustertest.test -test.run '^TestReal' -test.timeout 15m); \
 		runs=$$((runs + 1)); echo "soak: run $$runs passed, $$SECONDS of $$seconds s"; \
 	done
 
-chaos-controls: ## build bugs in on purpose: tests and chaos runs must find each (CONTROL=own-head: only that)
-	go run ./internal/lab/chaos/controls -only '$(strip $(CONTROL))' tests chaos
+chaos-controls: ## build bugs in on purpose: tests, the simulator and chaos runs must find each (CONTROL=own-head: only that)
+	go run ./internal/lab/chaos/controls -only '$(strip $(CONTROL))' tests simulate chaos
 
 lint: arrows ## go vet, staticcheck, import arrows, patches of chaos-controls
-	go vet -tags long ./...
+	go vet -tags long,real,record,simruntime ./...
 	go run ./internal/lab/chaos/controls check
-	go run $(STATICCHECK) -tags long ./...
+	go run $(STATICCHECK) -tags long,real,record,simruntime ./...
 
 fmt: ## gofmt and go mod tidy
 	gofmt -w .
