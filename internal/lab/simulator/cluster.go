@@ -146,7 +146,7 @@ func (c *cluster) forClients() (workload.Cluster, error) {
 	sockets, roots := c.net.Start(clientsHost), x509.NewCertPool()
 	roots.AppendCertsFromPEM(c.ca)
 	tlsConf := &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}
-	webToken, err := rights.Sign(tokenSecret, rights.Grant{User: "web", Rooms: rights.Rooms{"*": rights.Subscribe | rights.Publish}})
+	webToken, err := rights.Sign(tokenSecret, rights.Grant{User: "web", Rooms: rights.Rooms{"room/*": rights.Subscribe | rights.Publish}})
 	dialer := &websocket.Dialer{NetDialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return sockets.Dial(ctx, addr) }}
 	return workload.Cluster{
 		Nodes: c.names, Token: token, TLS: tlsConf, WebToken: webToken,

@@ -23,6 +23,7 @@ const (
 	faultTime       = 2 * time.Minute // no round begins after this
 	recoveryTimeout = time.Minute     // the cluster must be healthy this long after the faults of a round have ended
 	pollInterval    = 200 * time.Millisecond
+	minWebMessages  = 25
 )
 
 // simulation is one run. Its methods run in a bubble.
@@ -200,6 +201,9 @@ func (s *simulation) finish(ctx context.Context, load *workload.Load) (ok bool, 
 	}
 	time.Sleep(check.ElectionGrace + 2*time.Second)
 	load.StopPublishing()
+	if acked, read := load.WebMessages(); acked < minWebMessages || read < minWebMessages { // The history does not tell clients apart.
+		return false, fmt.Errorf("web clients published %d messages and read %d, which is too few to prove anything", acked, read)
+	}
 	if !s.await("the last publish", s.checkCaughtUp) {
 		return false, nil
 	}

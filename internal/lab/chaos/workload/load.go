@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/gorilla/websocket"
@@ -69,6 +70,8 @@ type Load struct {
 	publishers     sync.WaitGroup
 	stopReading    context.CancelFunc
 	readers        sync.WaitGroup
+
+	webAcked, webRead atomic.Int64 // messages
 }
 
 // Start connects all clients and starts their work. The caller must close the Load, even after an error.
@@ -124,6 +127,9 @@ func Start(ctx context.Context, c Cluster, rec *Recorder, cfg Config) (*Load, er
 
 // stream returns an independent source of random numbers.
 func (l *Load) stream(n int) *rand.Rand { return rand.New(rand.NewPCG(l.cfg.Seed, uint64(n))) }
+
+// WebMessages returns how many messages the web clients have had acked, and how many they have read.
+func (l *Load) WebMessages() (acked, read int64) { return l.webAcked.Load(), l.webRead.Load() }
 
 // StopPublishing stops the publishers and waits until each publish has an outcome. It then closes their clients, which
 // ends the publishes whose outcome nobody waits for.

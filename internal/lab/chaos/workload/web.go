@@ -141,6 +141,8 @@ func (p *webPublisher) run(ctx, publishing context.Context) {
 		}
 		if err != nil {
 			err = fmt.Errorf("%w: %w", client.ErrOutcomeUnknown, err)
+		} else {
+			p.load.webAcked.Add(1)
 		}
 		p.load.rec.published(p.process, room, id, receipt, err)
 	}
@@ -216,6 +218,7 @@ func (r *webReader) follow(conn *webConn, subs map[string]*sub) error {
 		case push.Unsubscribe != nil:
 			return errors.New("unsubscribed by the server")
 		case push.Pub != nil:
+			r.load.webRead.Add(1)
 			subs[push.Channel].got(client.Message{Seq: push.Pub.Offset, Payload: push.Pub.Data})
 			r.positions[push.Channel] = webPosition{r.positions[push.Channel].epoch, push.Pub.Offset}
 		}
