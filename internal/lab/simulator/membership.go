@@ -92,12 +92,16 @@ func (e *episode) try(change admin.Change) {
 	e.log.Info("operator's request", "change", change.Query().Encode(), "err", e.change(e.ctx, change))
 }
 
-// removable returns a member that the cluster can do without, or "" if there is none.
-func (e *episode) removable() string {
+// beginRemoval picks a member to remove. If the cluster cannot do without any, it adds a node instead and returns false.
+func (e *episode) beginRemoval() (name string, ok bool) {
 	if st, err := e.status(); err != nil || len(st.Members) <= max(3, st.Copies) {
-		return ""
+		join(e)
+		return "", false
 	}
-	return e.one()
+	name = e.one()
+	e.begin(name)
+	e.update(name, func(m *machine) { m.leaving = true })
+	return name, true
 }
 
 func join(e *episode) {
@@ -113,25 +117,17 @@ func join(e *episode) {
 }
 
 func remove(e *episode) {
-	name := e.removable()
-	if name == "" {
-		join(e)
-		return
+	if name, ok := e.beginRemoval(); ok {
+		e.try(admin.Change{Do: admin.ChangeRemove, Node: name})
 	}
-	e.begin(name)
-	e.update(name, func(m *machine) { m.leaving = true })
-	e.try(admin.Change{Do: admin.ChangeRemove, Node: name})
 }
 
 // loseNode declares a node lost. The node then comes back with its old disk, and must find out that it was removed.
 func loseNode(e *episode) {
-	name := e.removable()
-	if name == "" {
-		join(e)
+	name, ok := e.beginRemoval()
+	if !ok {
 		return
 	}
-	e.begin(name)
-	e.update(name, func(m *machine) { m.leaving = true })
 	e.cutPower(name)
 	e.try(admin.Change{Do: admin.ChangeLost, Node: name})
 	time.Sleep(e.hold)
