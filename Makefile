@@ -50,11 +50,11 @@ setup: ## install what building and testing need; may be repeated
 build: ## compile bin/roomlog
 	go build -ldflags "-X main.version=$(VERSION)" -o bin/roomlog ./cmd/roomlog
 
-# docs/TESTING.md describes the kinds of test. "lint" runs go vet, so the tests do not. Two packages run on each CPU,
-# because tests also wait for the disk.
+# docs/TESTING.md describes the kinds of test. The tests skip go vet, because "lint" runs it. Two packages run per CPU,
+# because tests spend part of their time waiting for the disk.
 TEST = go test -vet=off -timeout $(strip $(TESTTIME))
 PARALLEL = -p $$(( 2 * $$(getconf _NPROCESSORS_ONLN) ))
-# The packages that have files named *_$(1)_test.go, with the build tag that these files need.
+# tagged expands to the build tag $(1) and the packages that have files named *_$(1)_test.go.
 tagged = -tags $(1) $(sort $(dir $(shell find . -name '*_$(1)_test.go')))
 # These packages start no goroutines, so the race detector would only slow them down.
 SEQUENTIAL := names|raftlog/vfs|internal/(certs|control|yamlfile|lab/(arrows|docs|chaos/(check|report)))
@@ -65,16 +65,16 @@ test: ## unit tests, and cluster tests on virtual time; needs only Go
 test-race: ## the same tests with the race detector; needs a C compiler
 	GORACE=atexit_sleep_ms=0 $(TEST) $(PARALLEL) -race $$(go list ./... | grep -Ev '/($(SEQUENTIAL))$$')
 
-test-long: ## the expensive tests on virtual time, and a few fixed seeds of the simulator
+test-long: ## the expensive tests on virtual time, and the simulator with a few fixed seeds
 	$(TEST) -run '^TestLong' $(call tagged,long)
 
-# Compilers would take the CPUs from the real processes, so everything is compiled before the first test runs.
+# Everything is compiled before the first test runs, so that the compiler does not compete with the tests for CPU time.
 test-real: ## the tests that need real processes, the kernel or the wall clock; some need root
 	@go list -export -test $(call tagged,real) >/dev/null
 	$(TEST) -run '^TestReal' -p 1 -parallel 4 $(call tagged,real)
 
-# SEED counts only if it is given: its default is that of "soak".
-simulate: ## seeded random faults on virtual time (SEED=7: that seed, with a trace; FOR=10m: new seeds for that long)
+# SEED is passed on only if the caller sets it, because its default value is meant for "soak".
+simulate: ## inject random faults on virtual time (SEED=7 runs one seed with a trace; FOR=10m runs seeds for that long)
 	@go run ./internal/lab/simulator/simulate $(if $(filter-out file,$(origin SEED)),-seed '$(strip $(SEED))') $(if $(FOR),-for '$(FOR)')
 
 check: fmt-check lint api test test-race test-long test-real examples alerts web-conformance web-browser chaos-short mod-check ## what CI runs; changes no file
@@ -180,7 +180,7 @@ soak-tests: ## repeat the tests with real processes for SOAK, each with 50 power
 		runs=$$((runs + 1)); echo "soak: run $$runs passed, $$SECONDS of $$seconds s"; \
 	done
 
-chaos-controls: ## build bugs in on purpose: tests, the simulator and chaos runs must find each (CONTROL=own-head: only that)
+chaos-controls: ## check that tests, the simulator and chaos runs find each seeded bug (CONTROL=own-head checks only that bug)
 	go run ./internal/lab/chaos/controls -only '$(strip $(CONTROL))' tests simulate chaos
 
 lint: arrows ## go vet, staticcheck, import arrows, patches of chaos-controls
@@ -199,9 +199,9 @@ fmt-check:
 arrows:
 	go test -count=1 ./internal/lab/arrows
 
-# Programs written for a released commit must still compile, so only additions pass. The first release promises package
-# client, and later ones promise every importable package. Their commands and lab are deleted to save compiling them, and
-# their tests are left out because a directory with only tests is not importable.
+# Programs written for a released commit must still compile, so only additions pass. The check covers package client
+# for the first release, and every importable package for later ones. It deletes each release's cmd and internal/lab to
+# avoid compiling them, and leaves out the tests because a directory that contains only tests is not importable.
 api:
 	@tmp=$$(mktemp -d); trap 'rm -rf "$$tmp"' EXIT; \
 	GOBIN="$$tmp" go install $(APIDIFF); module=$$(go list -m); \

@@ -33,7 +33,7 @@ var wiped = []string{logDir, snapshotsDir, "rooms"}
 // Rebuilding reports whether the replica in a folder, Config.Dir, is being rebuilt.
 func Rebuilding(dir string) (bool, error) { return RebuildingOn(vfs.OS, dir) }
 
-// RebuildingOn is like Rebuilding for a directory of the given file system.
+// RebuildingOn is like Rebuilding, but uses the given file system.
 func RebuildingOn(fsys vfs.FS, dir string) (bool, error) {
 	return vfs.Exists(fsys, filepath.Join(dir, rebuildFile))
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/roomlog/roomlog/raftlog/vfs"
 )
 
-// OpenPlainStable is like OpenStable for an in-memory file system, which bolt cannot use because it maps its file into
-// memory. The store's value is kept in a plain file, which OpenStable cannot read. Join and Leave use fsys too when they
-// are given this store.
+// OpenPlainStable is like OpenStable, but is meant for an in-memory file system, which bolt cannot use because it
+// memory-maps its file. The store's contents are kept in a plain file, which OpenStable cannot read. Join and Leave also
+// use fsys when they are given this store.
 func OpenPlainStable(fsys vfs.FS, path string) (*StableStore, error) {
 	value, err := vfs.ReadFile(fsys, path, math.MaxInt32)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -15,7 +15,7 @@ type Socket interface {
 }
 
 // NewSocket returns a Socket for c. If c is neither a *net.UDPConn nor a Socket, Tolerate does nothing, and DropKnocks
-// and Buffers return errors.ErrUnsupported. The caller still has to close c.
+// and Buffers return errors.ErrUnsupported. The caller remains responsible for closing c.
 func NewSocket(c net.PacketConn) Socket {
 	quiet()
 	switch c := c.(type) {

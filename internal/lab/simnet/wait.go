@@ -11,7 +11,7 @@ import (
 type waitQueue struct {
 	deadline time.Time
 	waiters  []*waiter
-	spare    *waiter // saves allocating a timer for every wait
+	spare    *waiter // avoids allocating a timer for every wait
 }
 
 type waiter struct {

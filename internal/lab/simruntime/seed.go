@@ -4,7 +4,7 @@ package simruntime
 
 import _ "unsafe" // for go:linkname
 
-// Seed makes the next bubble a function of seed. Call it once, outside the bubble.
+// Seed seeds all of the runtime's random choices in the next bubble. Call it once, outside the bubble.
 func Seed(seed uint64) { start(seed) }
 
 //go:linkname start runtime.simStart

@@ -5,7 +5,7 @@
 //	func testFailover(t *testing.T) { ... }
 //
 // Sockets, HTTPClient and the other functions that take a testing.TB use that test's network. Outside a bubble they use
-// the operating system's, so the same helpers serve benchmarks and tests on real processes.
+// the operating system's, so the same helpers also work in benchmarks and in tests with real processes.
 //
 // The clock of a bubble advances only while all of its goroutines are blocked. This has several consequences:
 //
@@ -41,7 +41,7 @@ type bubble struct {
 
 var bubbles sync.Map // test name to *bubble
 
-// bubbleOf returns nil if the test does not run in a bubble.
+// bubbleOf returns the test's bubble, or nil if the test does not run in one.
 func bubbleOf(tb testing.TB) *bubble {
 	found, _ := bubbles.Load(tb.Name())
 	b, _ := found.(*bubble)

@@ -91,8 +91,8 @@ func stuckGoroutines(stacks []string) (stuck []string) {
 	return stuck
 }
 
-// checkLeaks takes what was recovered from synctest.Test, which panics if goroutines outlive the test, and fails the
-// test with their stack traces instead.
+// checkLeaks takes the value recovered from synctest.Test, which panics if goroutines outlive the test. It turns that
+// panic into a test failure that shows their stack traces.
 func (w *watchdog) checkLeaks(tb testing.TB, recovered any) {
 	if recovered == nil {
 		return

@@ -23,8 +23,8 @@ const runTimeout = 5 * time.Minute
 // Binary is the path of a compiled simulator.
 type Binary string
 
-// Build compiles the simulator with the patched runtime into dir. replace names further source files to replace, as in
-// "go build -overlay"; it may be nil. The working directory must be inside the module.
+// Build compiles the simulator with the patched runtime into dir. The replace map, which may be nil, names additional
+// source files to replace, as in "go build -overlay". The working directory must be inside the module.
 func Build(ctx context.Context, dir string, replace map[string]string) (Binary, error) {
 	dir, err := filepath.Abs(dir)
 	if err == nil {
@@ -60,7 +60,7 @@ func Build(ctx context.Context, dir string, replace map[string]string) (Binary, 
 }
 
 // findGo returns the root and version of the Go installation. The go command refuses to overlay files in the module
-// cache, where it keeps the toolchains that it has downloaded, so findGo reaches such a toolchain through a link in dir.
+// cache, where it keeps the toolchains that it has downloaded, so findGo reaches such a toolchain through a symlink in dir.
 func findGo(ctx context.Context, dir string) (goroot, version string, err error) {
 	out, err := exec.CommandContext(ctx, "go", "env", "-json", "GOROOT", "GOVERSION", "GOMODCACHE").Output()
 	var env struct{ GOROOT, GOVERSION, GOMODCACHE string }
@@ -92,7 +92,7 @@ func (b Binary) Run(ctx context.Context, o Options) (*Result, error) {
 	cmd := exec.CommandContext(running, string(b), "-test.run=^TestSeed$",
 		"-seed", strconv.FormatUint(o.Seed, 10), "-dir", o.Dir, "-trace="+strconv.FormatBool(o.Trace))
 	cmd.Env = []string{"GOMAXPROCS=1"}                                       // Nothing else in the environment may affect the run.
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // It prints all goroutines.
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // SIGQUIT dumps all goroutines.
 	out, err := cmd.CombinedOutput()
 	switch {
 	case ctx.Err() != nil:
@@ -114,7 +114,8 @@ func (b Binary) Run(ctx context.Context, o Options) (*Result, error) {
 	return &r, nil
 }
 
-// String summarizes the run in one line, followed by a line for each kind of anomaly and each missed floor.
+// String summarizes the run in one line, followed by a line for each kind of anomaly and each minimum operation
+// count that the run did not reach.
 func (r *Result) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s: %d faults and %d messages in %v, checksum %08x (%s)",

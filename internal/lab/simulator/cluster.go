@@ -41,7 +41,7 @@ type cluster struct {
 	logs     io.Writer
 	logLevel slog.Level
 	ca       []byte
-	names    []string // the founders, then the spares
+	names    []string // the initial members, then the spares
 	machines map[string]*machine
 
 	mu  sync.Mutex // guards rng and the mutable fields of all machines; never held while time passes
@@ -114,7 +114,8 @@ func (c *cluster) node(name string) *node.Node {
 	return nil
 }
 
-// config returns the configuration of a node's next process, without its sockets, disk and logger. mu is held.
+// config returns the configuration of a node's next process, without its sockets, disk and logger.
+// The caller must hold c.mu.
 func (c *cluster) config(m *machine) node.Config {
 	cfg := node.Config{
 		Name: m.name, DataDir: dataDir, InMemory: true, Listen: m.listen, Peer: m.peer, HTTP: m.http,
@@ -132,7 +133,8 @@ func (c *cluster) config(m *machine) node.Config {
 		}
 		return cfg
 	}
-	// The list of founders is out of date, or never included this node. If its disk is empty, it has to be told where to join.
+	// The list of initial members is out of date, or never included this node. If the node's disk is empty, it has to be
+	// told where to join.
 	for _, name := range shuffled(c.rng, c.names) {
 		if other := c.machines[name]; other != m && other.inUse && (cfg.Join == "" || !other.leaving) {
 			cfg.Join = other.peer
@@ -141,7 +143,7 @@ func (c *cluster) config(m *machine) node.Config {
 	return cfg
 }
 
-// forClients returns how the workload reaches the cluster. All clients run on one host.
+// forClients returns what the workload needs to connect to the cluster. All clients run on one host.
 func (c *cluster) forClients() (workload.Cluster, error) {
 	sockets, roots := c.net.Start(clientsHost), x509.NewCertPool()
 	roots.AppendCertsFromPEM(c.ca)

@@ -13,7 +13,7 @@ import (
 	"github.com/roomlog/roomlog/transport/wire"
 )
 
-// fault is a kind of fault. Its function causes the fault, keeps it up for a while, and ends it.
+// fault is a kind of fault. Its inject function starts the fault, lets it last for a while, and ends it.
 type fault struct {
 	name   string
 	lane   lane
@@ -28,7 +28,7 @@ const (
 	networkLane
 	diskLane
 	// The faults of the following lanes destroy data or change the members, which is safe only while the cluster is
-	// healthy. So a round has at most one of them, at the start of its process lane.
+	// healthy. A round therefore has at most one of them, at the start of its process lane.
 	dataLossLane
 	membershipLane
 )
@@ -73,7 +73,7 @@ type episode struct {
 	rng  *rand.Rand
 	hold time.Duration // how long the fault lasts
 
-	targets []string // nil until begin; then the fault counts as injected
+	targets []string // set by begin, after which the fault counts as injected
 }
 
 // inject runs a fault and records it in the history.
@@ -87,7 +87,7 @@ func (s *simulation) inject(ctx context.Context, f fault, rng *rand.Rand) {
 	}
 }
 
-// begin records the start of the fault. Faults overlap, so any of them may cost the quorum.
+// begin records the start of the fault. Faults overlap, so any of them may cause a loss of quorum.
 func (e *episode) begin(targets ...string) {
 	e.targets = targets
 	e.log.Info("fault begins", "fault", e.name, "nodes", targets, "hold", e.hold)
@@ -135,7 +135,7 @@ func restart(e *episode) {
 	e.start(name)
 }
 
-// leaveBehind keeps a node down while the others write more than retention keeps, so that it needs a snapshot.
+// leaveBehind keeps a node down while the others write more than the retention limit, so that it needs a snapshot.
 func leaveBehind(e *episode) {
 	if e.retention.Bytes == 0 || e.retention.Bytes > 512<<10 {
 		return
@@ -232,7 +232,7 @@ func losePackets(e *episode) {
 	e.net.SetConditions(simnet.DefaultConditions)
 }
 
-// slowDisk is no reason for a node to exit.
+// slowDisk slows down a node's syncs. The node must not exit because of it.
 func slowDisk(e *episode) {
 	name := pick(e.rng, e.leader(), e.one())
 	e.begin(name)
@@ -241,7 +241,7 @@ func slowDisk(e *episode) {
 	e.machines[name].disk.SetSyncTime(e.syncTime)
 }
 
-// breakDisk keeps a disk fault up for a while. The node may exit because of it.
+// breakDisk applies a disk fault for a while. The node may exit because of it.
 func (e *episode) breakDisk(damage, repair func(*simdisk.Disk)) (name string) {
 	name = pick(e.rng, e.leader(), e.one())
 	e.begin(name)
@@ -266,8 +266,8 @@ func failSyncs(e *episode) {
 	e.breakDisk(func(d *simdisk.Disk) { d.SetSyncError(true) }, func(d *simdisk.Disk) { d.SetSyncError(false) })
 }
 
-// wipeDisks empties the disks of a minority. Just before that, other nodes miss acked messages. These nodes are enough
-// to elect a leader if the empty ones vote for it, and sometimes they are the first to come back.
+// wipeDisks empties the disks of a minority. Just before that, it makes other nodes miss acknowledged messages. These
+// stale nodes could elect a leader if the wiped nodes voted with them, and sometimes they are the first to come back.
 func wipeDisks(e *episode) {
 	all := shuffled(e.rng, e.members())
 	majority, wiped := all[:len(all)/2+1], all[:1]

@@ -11,7 +11,7 @@ import (
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
-// requestTimeout is how long an operator repeats a request that the cluster refuses. A node must have been down for 5
+// requestTimeout is how long an operator retries a request that the cluster refuses. A node must have been down for 5
 // seconds before it can be declared lost.
 const requestTimeout = 10 * time.Second
 
@@ -87,7 +87,7 @@ func (c *cluster) checkPlacement() error {
 	return errors.Join(errs...)
 }
 
-// try requests a change. Other faults are in effect, so the request may fail, or succeed without an answer.
+// try requests a change. Other faults are in effect, so the request may fail, or succeed without a response.
 func (e *episode) try(change admin.Change) {
 	e.log.Info("operator's request", "change", change.Query().Encode(), "err", e.change(e.ctx, change))
 }

@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	restartDelay = time.Second      // after which a supervisor restarts a node that has exited
-	stopTimeout  = 15 * time.Second // after which it kills a node that was asked to stop
+	restartDelay = time.Second      // how long the supervisor waits before it restarts a node that has exited
+	stopTimeout  = 15 * time.Second // how long it waits before it kills a node that was asked to stop
 )
 
 // process is one run of "roomlog serve".
 //
 // Goroutines cannot be killed, so a crash detaches them instead: their sockets are closed, their writes no longer reach
-// the disk, and their log is discarded. They are then shut down, unobserved.
+// the disk, and their log is discarded. They are then shut down without any visible effect.
 type process struct {
 	node      atomic.Pointer[node.Node] // nil until Open has returned
 	sockets   *simnet.Process
@@ -31,12 +31,12 @@ type process struct {
 	terminate context.CancelFunc // like SIGTERM
 	detached  chan struct{}
 
-	// mayExit says that the process has a reason to exit with an error: its disk failed, it was started to rebuild, or
+	// mayExit is set if the process has a reason to exit with an error: its disk failed, it was started to rebuild, or
 	// it started empty and may have to restart in order to join. cluster.mu guards it.
 	mayExit bool
 }
 
-// start starts those of the nodes that are in use and not running.
+// start starts each of the named nodes that is in use and not already running.
 func (c *cluster) start(names ...string) {
 	for _, name := range names {
 		c.startWith(name, nil)
@@ -110,7 +110,7 @@ func (c *cluster) exited(m *machine, p *process, err error) {
 	})
 }
 
-// detach ends a machine's process at this very moment. mu is held.
+// detach ends a machine's process immediately. The caller must hold c.mu.
 func (c *cluster) detach(m *machine, powerCut bool) {
 	p := m.process
 	switch {
@@ -136,7 +136,7 @@ func (c *cluster) detach(m *machine, powerCut bool) {
 // kill is like kill -9. The nodes stay down until they are started.
 func (c *cluster) kill(names ...string) { c.crash(false, names) }
 
-// cutPower is like kill, but other hosts are not told, and unsynced data may be lost.
+// cutPower is like kill, but other hosts are not notified, and unsynced data may be lost.
 func (c *cluster) cutPower(names ...string) { c.crash(true, names) }
 
 func (c *cluster) crash(powerCut bool, names []string) {
@@ -148,7 +148,7 @@ func (c *cluster) crash(powerCut bool, names []string) {
 	}
 }
 
-// stop asks a node to stop, and returns when it has. The node stays down until it is started.
+// stop asks a node to stop, and waits until it has stopped. The node stays down until it is started.
 func (c *cluster) stop(name string) {
 	var p *process
 	c.update(name, func(m *machine) { m.stopped, p = true, m.process })
@@ -163,7 +163,7 @@ func (c *cluster) stop(name string) {
 	}
 }
 
-// setDiskFaulty notes the start or end of a disk fault. A process that has seen one may exit later.
+// setDiskFaulty records the start or end of a disk fault. A process that has seen one may exit later.
 func (c *cluster) setDiskFaulty(name string, faulty bool) {
 	c.update(name, func(m *machine) {
 		if m.diskFaulty = faulty; m.process != nil {

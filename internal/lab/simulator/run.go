@@ -20,7 +20,7 @@ import (
 // The files that a run writes into its directory.
 const (
 	HistoryFile = "history.jsonl"
-	LogFile     = "cluster.log" // of all nodes and faults
+	LogFile     = "cluster.log" // the logs of all nodes, and the faults
 	PacketsFile = "packets.txt" // only with Options.Trace
 	DisksDir    = "disks"       // the data directories at the end
 	resultFile  = "result.json"
@@ -32,7 +32,7 @@ var startTime = time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)
 // Options describe one run. Only Seed affects what happens in it.
 type Options struct {
 	Seed  uint64
-	Dir   string // for the files of the run; it is emptied first
+	Dir   string // receives the files of the run; it is emptied first
 	Trace bool   // write debug logs and a line for every packet
 }
 
@@ -93,7 +93,7 @@ func Simulate(ctx context.Context, o Options) (_ *Result, err error) {
 	return result, err
 }
 
-// header describes the run, with the least that must happen for it to prove anything.
+// header describes the run, including the minimum operation counts that it must reach to be meaningful.
 func (s *simulation) header() *history.Run {
 	return &history.Run{
 		Name: "simulate", Seed: s.seed, Nodes: s.names[:s.nodes], Partitions: s.partitions, Duration: faultTime.Seconds(),

@@ -13,7 +13,7 @@ import (
 // that needs one kind of fault can be hidden by another.
 type scenario struct {
 	nodes, spares int  // spares can join a cluster with dynamic membership
-	dynamic       bool // membership
+	dynamic       bool // whether membership is dynamic
 	partitions    int
 	segmentBytes  int64
 	retention     node.Retention

@@ -21,7 +21,7 @@ import (
 
 const (
 	faultTime       = 2 * time.Minute // no round begins after this
-	recoveryTimeout = time.Minute     // the cluster must be healthy this long after the faults of a round have ended
+	recoveryTimeout = time.Minute     // how long the cluster may take to recover after a round of faults
 	pollInterval    = 200 * time.Millisecond
 	minWebMessages  = 25
 )
@@ -32,7 +32,7 @@ type simulation struct {
 	seed     uint64
 	log      *slog.Logger
 	clients  workload.Cluster
-	injected atomic.Int64 // faults
+	injected atomic.Int64 // the number of faults so far
 }
 
 // stream returns an independent source of random numbers.
@@ -127,7 +127,7 @@ func (s *simulation) faultsOf(lanes ...lane) []fault {
 	return slices.DeleteFunc(slices.Clone(s.faults), func(f fault) bool { return !slices.Contains(lanes, f.lane) })
 }
 
-// await waits up to recoveryTimeout until a check passes, and records the outcome.
+// await waits up to recoveryTimeout for a check to pass, and records the outcome.
 func (s *simulation) await(after string, check func() error) (ok bool) {
 	err := check()
 	for end := time.Now().Add(recoveryTimeout); err != nil && time.Now().Before(end); err = check() {
@@ -184,7 +184,7 @@ func (c *cluster) checkCaughtUp() error {
 	for _, name := range c.members() {
 		for _, r := range c.replicas(name) {
 			if other, ok := applied[r.Partition]; ok && other != r.Applied {
-				return fmt.Errorf("partition %d: %s has applied index %d, another node %d", r.Partition, name, r.Applied, other)
+				return fmt.Errorf("partition %d: %s has applied index %d, but another node has applied index %d", r.Partition, name, r.Applied, other)
 			}
 			applied[r.Partition] = r.Applied
 		}
@@ -192,7 +192,7 @@ func (c *cluster) checkCaughtUp() error {
 	return c.checkReady()
 }
 
-// finish leaves the cluster alone long enough to show needless elections, and then records what every node holds.
+// finish leaves the cluster undisturbed long enough to reveal spurious elections, and then records what every node holds.
 func (s *simulation) finish(ctx context.Context, load *workload.Load) (ok bool, err error) {
 	if s.dynamic { // Otherwise the cluster could transfer leaderships to balance them, which looks like an election.
 		if err := s.change(ctx, admin.Change{Do: admin.ChangeSet, Paused: new(true)}); err != nil {

@@ -24,9 +24,9 @@ func (l *Load) Heads(ctx context.Context) (map[string]client.RoomInfo, error) {
 	return heads, nil
 }
 
-// Finish lets the readers reach the heads, closes the Load, and records every room as each node that holds it delivers
-// it. Each of these steps may take up to timeout. A room that a node does not deliver in time is an anomaly in the
-// history, not an error.
+// Finish waits for the readers to reach the heads and closes the Load. It then reads every room from each node that
+// holds it, and records the result. Each of these steps may take up to timeout. If a node does not deliver a room in
+// time, that is an anomaly in the history, not an error.
 func (l *Load) Finish(ctx context.Context, heads map[string]client.RoomInfo, holds func(node, room string) bool, timeout time.Duration) error {
 	l.waitForReaders(ctx, heads, holds, timeout)
 	l.Close()

@@ -1,9 +1,9 @@
 // Package workload runs the clients of a chaos run or a simulation, and records what they see as a history for package
 // check. There are several kinds of client:
 //
-//	publishers      publish to all rooms with the SDK, and ask for the rooms' heads
-//	readers         follow all rooms from their start with the SDK, at whichever node works
-//	witnesses       follow all rooms frame by frame, one at each node
+//	publishers      publish to all rooms with the SDK, and request each room's head (its last seq)
+//	readers         follow all rooms from the beginning with the SDK, on any available node
+//	witnesses       follow all rooms frame by frame; each node has one witness
 //	seekers         keep opening new subscriptions
 //	web publishers  publish over WebSocket, and retry with a message ID
 //	web readers     follow all rooms over WebSocket, and recover after a reconnect
@@ -24,7 +24,7 @@ import (
 	"github.com/roomlog/roomlog/client"
 )
 
-// Cluster says how to reach the cluster under test.
+// Cluster describes how to reach the cluster under test.
 type Cluster struct {
 	Nodes []string // including those that may join later
 	Token string
@@ -50,9 +50,9 @@ type Config struct {
 	WebClients int // the number of web publishers, and also of web readers
 
 	Rate      float64       // messages per second from all SDK publishers together
-	WebEvery  time.Duration // between two messages of a web publisher
-	HeadEvery time.Duration // between two head requests of a publisher
-	SeekEvery time.Duration // between two subscriptions of a seeker
+	WebEvery  time.Duration // the interval between a web publisher's messages
+	HeadEvery time.Duration // the interval between a publisher's head requests
+	SeekEvery time.Duration // the interval between a seeker's subscriptions
 }
 
 // Load is the set of running clients.
@@ -128,7 +128,7 @@ func Start(ctx context.Context, c Cluster, rec *Recorder, cfg Config) (*Load, er
 // stream returns an independent source of random numbers.
 func (l *Load) stream(n int) *rand.Rand { return rand.New(rand.NewPCG(l.cfg.Seed, uint64(n))) }
 
-// WebMessages returns how many messages the web clients have had acked, and how many they have read.
+// WebMessages returns the number of acknowledged web publishes and the number of messages that web clients have read.
 func (l *Load) WebMessages() (acked, read int64) { return l.webAcked.Load(), l.webRead.Load() }
 
 // StopPublishing stops the publishers and waits until each publish has an outcome. It then closes their clients, which
@@ -151,7 +151,7 @@ func (l *Load) Close() {
 	}
 }
 
-// wait waits for d. It returns the context's error if that ends first.
+// wait waits for d. It returns the context's error if ctx ends first.
 func wait(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):

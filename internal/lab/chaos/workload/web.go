@@ -24,7 +24,7 @@ type webConn struct {
 	ws      *websocket.Conn
 	stop    func() bool
 	lastID  int
-	pending [][]byte // replies that have arrived and were not returned yet
+	pending [][]byte // replies that have arrived but have not been returned yet
 }
 
 // webReply holds the parts of a reply or push that the clients use.
@@ -93,7 +93,7 @@ func (c *webConn) call(method string, params object) (webReply, error) {
 	return c.next()
 }
 
-// next returns the next reply or push, and answers pings on the way. A reply with an error is returned as an error.
+// next returns the next reply or push, and answers any pings before it. A reply with an error is returned as an error.
 func (c *webConn) next() (reply webReply, err error) {
 	for {
 		if len(c.pending) == 0 {
@@ -119,13 +119,13 @@ func (c *webConn) next() (reply webReply, err error) {
 	}
 }
 
-// webPublisher publishes one message at a time. After any failure it reconnects and repeats the message with the same
+// webPublisher publishes one message at a time. After any failure it reconnects and retries the message with the same
 // message ID, so the message must be stored exactly once.
 type webPublisher struct {
 	load    *Load
 	process history.Process
 	rng     *rand.Rand
-	conn    *webConn // nil while there is none
+	conn    *webConn // nil while disconnected
 }
 
 func (p *webPublisher) run(ctx, publishing context.Context) {
@@ -210,8 +210,8 @@ func (r *webReader) follow(conn *webConn, subs map[string]*sub) error {
 		case err != nil:
 			return err
 		case reply.ID != 0:
-			// The reply says after which offset the subscription begins. That is the head instead of the requested offset
-			// if retention has removed a message that the reader lacks.
+			// The reply gives the offset after which the subscription begins. If retention has removed a message that the
+			// reader has not seen, this is the head instead of the requested offset.
 			room := requested[reply.ID]
 			r.positions[room] = webPosition{reply.Subscribe.Epoch, max(reply.Subscribe.Offset, r.positions[room].offset)}
 			subs[room] = r.load.rec.subscribing(room, conn.node, place{after: r.positions[room].offset})

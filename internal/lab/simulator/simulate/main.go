@@ -1,5 +1,5 @@
-// Command simulate runs the simulator, with one seed on each CPU at a time. "make simulate" calls it, and docs/TESTING.md
-// explains its output.
+// Command simulate runs the simulator with as many seeds in parallel as there are CPUs. "make simulate" calls it, and
+// docs/TESTING.md explains its output.
 package main
 
 import (
@@ -25,7 +25,7 @@ func main() {
 	flag.Uint64Var(&c.next, "seed", 0, "the first seed (default random)")
 	flag.DurationVar(&c.duration, "for", 0, "keep starting seeds for this long (default one seed if -seed is given, otherwise 1m)")
 	flag.StringVar(&c.out, "out", "out/simulate", "the `directory` for the files of failing seeds")
-	flag.IntVar(&c.parallel, "parallel", runtime.GOMAXPROCS(0), "how many seeds run at a time")
+	flag.IntVar(&c.parallel, "parallel", runtime.GOMAXPROCS(0), "the number of seeds to run in parallel")
 	flag.Parse()
 	seeded := false
 	flag.Visit(func(f *flag.Flag) { seeded = seeded || f.Name == "seed" })
@@ -45,7 +45,7 @@ func main() {
 
 // campaign is a series of runs with consecutive seeds.
 type campaign struct {
-	duration time.Duration // 0: a single seed, which is traced and whose files are kept
+	duration time.Duration // if zero, a single seed runs with a trace, and its files are kept
 	out      string
 	parallel int
 
@@ -61,7 +61,7 @@ func (c *campaign) run(ctx context.Context) error {
 	if c.duration < 0 || c.parallel < 1 {
 		return errors.New("the duration must not be negative, and at least one seed must run at a time")
 	}
-	fmt.Println("Compiling the simulator. The first time, this takes a few minutes.")
+	fmt.Println("Compiling the simulator. This takes a few minutes the first time.")
 	build, err := os.MkdirTemp("", "roomlog-simulator-")
 	if err != nil {
 		return err
