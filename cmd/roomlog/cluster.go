@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/roomlog/roomlog/client"
+	"github.com/roomlog/roomlog/internal/node"
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
@@ -43,7 +44,7 @@ func (a *app) cluster(ctx context.Context) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{token: p.Token, http: a.httpClient()}
+	c := &cluster{token: p.Token, http: node.AdminHTTP(a.sockets)}
 	c.relearn = func(ctx context.Context) ([]client.Node, error) {
 		nodes, err := a.learn(ctx, p, a.timeout)
 		return slices.SortedFunc(slices.Values(nodes), func(a, b client.Node) int { return cmp.Compare(a.Name, b.Name) }), err
@@ -55,19 +56,6 @@ func (a *app) cluster(ctx context.Context) (*cluster, error) {
 		return nil, errors.New("the server knows of no node")
 	}
 	return c, nil
-}
-
-// httpClient returns a client that reaches the nodes through a.sockets, or nil if the network is the operating system's.
-// Like the default of admin.Client, it uses no proxy and follows no redirect.
-func (a *app) httpClient() *http.Client {
-	if a.sockets == nil {
-		return nil
-	}
-	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return a.sockets.Dial(ctx, addr) }
-	return &http.Client{
-		Transport:     &http.Transport{DialContext: dial},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
 }
 
 // askAll asks every node at once, and returns the answers in the order of the nodes.

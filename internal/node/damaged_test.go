@@ -10,13 +10,17 @@ import (
 	"time"
 
 	"github.com/roomlog/roomlog/internal/lab/clustertest"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/internal/node"
 )
 
 // TestDamagedReplicaInAGrownCluster: n3 is down when n1, which leads, finds damage in an old part of its log. It must
 // not stop, because n2 alone is no majority, but when n3 is back.
 func TestDamagedReplicaInAGrownCluster(t *testing.T) {
-	t.Parallel()
+	simtest.Run(t, testDamagedReplicaInAGrownCluster)
+}
+
+func testDamagedReplicaInAGrownCluster(t *testing.T) {
 	var mu sync.Mutex
 	dirs := map[string]string{}
 	c := clustertest.Start(t, 3, 1, func(cfg *node.Config) {
@@ -27,7 +31,7 @@ func TestDamagedReplicaInAGrownCluster(t *testing.T) {
 	c.Until("the members can change", func() bool {
 		return slices.ContainsFunc(c.Names(), func(name string) bool { return c.Node(name).InitCluster(t.Context()) == nil })
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	publisher := c.Client("p")
 	publish := func(size int) {

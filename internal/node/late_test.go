@@ -9,14 +9,16 @@ import (
 	"testing"
 
 	"github.com/roomlog/roomlog/internal/lab/clustertest"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
 // TestLateInvitation: the leader of a partition invites n4, and its first request, which makes n4 remove what
 // it has left of the partition, is held up. Meanwhile another leader gives n4 a vote. The late request must
 // not remove its replica.
-func TestLateInvitation(t *testing.T) {
-	t.Parallel()
+func TestLateInvitation(t *testing.T) { simtest.Run(t, testLateInvitation) }
+
+func testLateInvitation(t *testing.T) {
 	c := clustertest.Start(t, 3, 1, nil)
 	change := func(what string, f func(node string) error) {
 		t.Helper()
@@ -52,8 +54,9 @@ func TestLateInvitation(t *testing.T) {
 
 // TestStoppedNodeTakesNoInvitation: the answer to a request may run after the node has stopped. It must
 // not save the state that the request brings, because the data directory is no longer locked.
-func TestStoppedNodeTakesNoInvitation(t *testing.T) {
-	t.Parallel()
+func TestStoppedNodeTakesNoInvitation(t *testing.T) { simtest.Run(t, testStoppedNodeTakesNoInvitation) }
+
+func testStoppedNodeTakesNoInvitation(t *testing.T) {
 	c := clustertest.Start(t, 1, 1, nil)
 	n := c.Node("n1")
 	c.Until("the members can change", func() bool { return n.InitCluster(t.Context()) == nil })

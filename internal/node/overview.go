@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/roomlog/roomlog/internal/overview"
 	"github.com/roomlog/roomlog/transport/admin"
 	"github.com/roomlog/roomlog/transport/peer"
+	"github.com/roomlog/roomlog/transport/sockets"
 )
 
 // For the status page nodes ask each other on the peer connections: these need no token, and reach nodes
@@ -93,9 +95,22 @@ func (n *Node) askOlder(ctx context.Context, node string, told info) (part overv
 		}
 		address = net.JoinHostPort(host, port)
 	}
-	part, err = overview.Get(ctx, admin.Client{Node: node, Address: address, Token: n.live.Load().Token}.Get)
+	part, err = overview.Get(ctx, admin.Client{Node: node, Address: address, Token: n.live.Load().Token, HTTP: AdminHTTP(n.cfg.Sockets)}.Get)
 	if err != nil {
 		err = fmt.Errorf("it has an earlier version, and its HTTP port says: %w", err)
 	}
 	return part, err
+}
+
+// AdminHTTP returns the value of admin.Client.HTTP that reaches nodes over the given network. For a nil network, that is
+// nil, which selects the operating system's.
+func AdminHTTP(network sockets.Network) *http.Client {
+	if network == nil {
+		return nil
+	}
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return network.Dial(ctx, addr) }
+	return &http.Client{
+		Transport:     &http.Transport{DialContext: dial},
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 }

@@ -4,14 +4,16 @@ import (
 	"testing"
 
 	"github.com/roomlog/roomlog/internal/lab/clustertest"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/internal/node"
 	"github.com/roomlog/roomlog/internal/overview"
 	"github.com/roomlog/roomlog/transport/admin"
 )
 
 // TestOverview checks that a node tells of the others, also of one that has an earlier version or is gone.
-func TestOverview(t *testing.T) {
-	t.Parallel()
+func TestOverview(t *testing.T) { simtest.Run(t, testOverview) }
+
+func testOverview(t *testing.T) {
 	c := clustertest.Start(t, 3, 2, func(cfg *node.Config) { cfg.Token = "secret" })
 	var seen overview.Report
 	look := func() overview.Report {

@@ -10,13 +10,15 @@ import (
 	"time"
 
 	"github.com/roomlog/roomlog/internal/lab/clustertest"
+	"github.com/roomlog/roomlog/internal/lab/simtest"
 	"github.com/roomlog/roomlog/internal/node"
 )
 
 // TestOldDiskIsNeeded: a replica on n3 is fenced, and n2 comes with an empty disk. Its old one must not be given up,
 // because n1 alone is no majority.
-func TestOldDiskIsNeeded(t *testing.T) {
-	t.Parallel()
+func TestOldDiskIsNeeded(t *testing.T) { simtest.Run(t, testOldDiskIsNeeded) }
+
+func testOldDiskIsNeeded(t *testing.T) {
 	var last node.Config // n2's
 	c := clustertest.Start(t, 3, 1, func(cfg *node.Config) {
 		if cfg.Name == "n2" {
@@ -36,14 +38,17 @@ func TestOldDiskIsNeeded(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Kill("n2")
-	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, stop := context.WithTimeout(t.Context(), 15*time.Second) // A joining node logs what it waits for every 10 s.
 	defer stop()
 	told := make(chan struct{}, 1)
-	last.DataDir, last.Starting = t.TempDir(), ctx
+	last.DataDir, last.Starting, last.Sockets = t.TempDir(), ctx, simtest.Net(t).Start("n2")
 	last.Logger = slog.New(slog.NewTextHandler(lookFor{"still needs the old disk of n2", told}, nil))
 	go func() {
-		<-told
-		stop()
+		select {
+		case <-told:
+			stop()
+		case <-ctx.Done():
+		}
 	}()
 	if n, err := node.Open(last); err == nil {
 		n.Kill()
