@@ -344,6 +344,6 @@ func ExampleClient_Stats() {
 	}
 
 	s := c.Stats() // package clientprom hands the same to Prometheus
-	fmt.Println(s.Acked, "acked,", s.Unacked, "without an answer,", s.Failovers, "failovers")
-	// Output: 1 acked, 0 without an answer, 0 failovers
+	fmt.Println(s.Acked, "acked,", s.Unacked, "without an answer")
+	// Output: 1 acked, 0 without an answer
 }

@@ -9,8 +9,11 @@ import (
 // in-memory network can implement it too.
 type Socket interface {
 	net.PacketConn
+	// Tolerate makes the socket hide the errors that only mean that a packet was lost.
 	Tolerate()
+	// DropKnocks makes the socket discard the liveness probes of clients.
 	DropKnocks() error
+	// Buffers returns the sizes of the socket's buffers in bytes.
 	Buffers() (receive, send int, err error)
 }
 
