@@ -107,7 +107,7 @@ func TestCloseWithDataInFlight(t *testing.T) {
 		wantError(t, "read", readError(client), io.EOF)
 		time.Sleep(latency - 1)
 		wantError(t, "write before the reset", write(client, "x"), nil)
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		wantError(t, "write after the reset", write(client, "x"), syscall.EPIPE)
 	})
 }
