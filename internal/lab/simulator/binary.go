@@ -114,12 +114,20 @@ func (b Binary) Run(ctx context.Context, o Options) (*Result, error) {
 	return &r, nil
 }
 
+// FaultCount returns the number of faults that were injected.
+func (r *Result) FaultCount() (sum int) {
+	for _, n := range r.Faults {
+		sum += n
+	}
+	return sum
+}
+
 // String summarizes the run in one line, followed by a line for each kind of anomaly and each minimum operation
 // count that the run did not reach.
 func (r *Result) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s: %d faults and %d messages in %v, checksum %08x (%s)",
-		r.Verdict.Outcome, r.Faults, r.Verdict.Figures.Messages, r.Duration.Round(time.Second), r.Checksum, r.Scenario)
+		r.Verdict.Outcome, r.FaultCount(), r.Verdict.Figures.Messages, r.Duration.Round(time.Second), r.Checksum, r.Scenario)
 	for _, f := range r.Verdict.Findings {
 		fmt.Fprintf(&b, "\n  %s (%d): %s", f.Name, f.Count, strings.ReplaceAll(f.Examples[0].Text, "\n", "\n    "))
 	}

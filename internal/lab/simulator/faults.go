@@ -44,7 +44,7 @@ var allFaults = []fault{
 
 	{"partition", networkLane, partition},
 	{"isolate-leader", networkLane, func(e *episode) { e.cutBothWays([]string{e.leader()}, e.members()) }},
-	{"cut-link", networkLane, func(e *episode) { e.cutBothWays([]string{e.leader()}, []string{e.one()}) }},
+	{"cut-link", networkLane, cutLink},
 	{"cut-outgoing", networkLane, func(e *episode) { e.cut([]string{e.leader()}, e.members()) }},
 	{"cut-incoming", networkLane, func(e *episode) { e.cut(e.members(), []string{e.leader()}) }},
 	{"cut-clients", networkLane, func(e *episode) { e.cutBothWays(e.some(), []string{clientsHost}) }},
@@ -73,6 +73,7 @@ type episode struct {
 	rng  *rand.Rand
 	hold time.Duration // how long the fault lasts
 
+	refused bool     // the cluster did not accept an operator's request, so the fault does not count
 	targets []string // set by begin, after which the fault counts as injected
 }
 
@@ -81,9 +82,11 @@ func (s *simulation) inject(ctx context.Context, f fault, rng *rand.Rand) {
 	longest := pick(rng, 50*time.Millisecond, time.Second, 2*time.Second, 6*time.Second)
 	e := &episode{simulation: s, ctx: ctx, name: f.name, rng: rng, hold: upTo(rng, longest)}
 	if f.inject(e); e.targets != nil {
-		s.log.Info("fault ends", "fault", f.name, "nodes", e.targets)
-		s.rec.Nemesis(f.name, history.Fault{Phase: history.Stop, Nodes: e.targets, Count: 1})
-		s.injected.Add(1)
+		s.log.Info("fault ends", "fault", e.name, "nodes", e.targets)
+		s.rec.Nemesis(e.name, history.Fault{Phase: history.Stop, Nodes: e.targets, Count: 1})
+		if !e.refused {
+			s.countFault(e.name)
+		}
 	}
 }
 
@@ -189,8 +192,15 @@ func transfer(e *episode) {
 		e.begin(from, to)
 		ctx, cancel := context.WithTimeout(e.ctx, 5*time.Second)
 		defer cancel()
-		_ = n.Transfer(ctx, partition, to) // Other faults may prevent it.
+		e.refused = n.Transfer(ctx, partition, to) != nil
 	}
+}
+
+// cutLink separates a leader from one other node.
+func cutLink(e *episode) {
+	leader := e.leader()
+	others := slices.DeleteFunc(e.members(), func(name string) bool { return name == leader })
+	e.cutBothWays([]string{leader}, []string{pick(e.rng, others...)})
 }
 
 func partition(e *episode) {

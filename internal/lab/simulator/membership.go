@@ -89,7 +89,9 @@ func (c *cluster) checkPlacement() error {
 
 // try requests a change. Other faults are in effect, so the request may fail, or succeed without a response.
 func (e *episode) try(change admin.Change) {
-	e.log.Info("operator's request", "change", change.Query().Encode(), "err", e.change(e.ctx, change))
+	err := e.change(e.ctx, change)
+	e.log.Info("operator's request", "change", change.Query().Encode(), "err", err)
+	e.refused = err != nil
 }
 
 // beginRemoval picks a member to remove. If the cluster cannot do without any, it adds a node instead and returns false.
@@ -110,6 +112,7 @@ func join(e *episode) {
 		return
 	}
 	name := pick(e.rng, spares...)
+	e.name = "join" // Other membership faults fall back to this one.
 	e.begin(name)
 	e.machines[name].disk.Wipe()
 	e.update(name, func(m *machine) { m.inUse = true })
@@ -145,6 +148,7 @@ func moveReplica(e *episode) {
 			}
 		}
 	}
+	join(e) // Every member has every partition.
 }
 
 // changeCopies switches the replication factor between 3 and 5.
@@ -152,5 +156,7 @@ func changeCopies(e *episode) {
 	if st, err := e.status(); err == nil && len(st.Members) >= 5 {
 		e.begin(e.members()...)
 		e.try(admin.Change{Do: admin.ChangeSet, Copies: new(3 + 5 - st.Copies)})
+	} else {
+		join(e)
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 const (
 	restartDelay = time.Second      // how long the supervisor waits before it restarts a node that has exited
+	longestSync  = 12 * time.Second // on a stalled disk; it can outlast the fault
 	stopTimeout  = 15 * time.Second // how long it waits before it kills a node that was asked to stop
 )
 
@@ -31,9 +32,9 @@ type process struct {
 	terminate context.CancelFunc // like SIGTERM
 	detached  chan struct{}
 
-	// mayExit is set if the process has a reason to exit with an error: its disk failed, it was started to rebuild, or
-	// it started empty and may have to restart in order to join. cluster.mu guards it.
-	mayExit bool
+	// The following fields excuse an exit with an error. cluster.mu guards them.
+	recovering   bool      // the process is to rebuild, or started empty and may have to restart in order to join
+	diskFailedAt time.Time // the end of the last disk fault that the process has seen
 }
 
 // start starts each of the named nodes that is in use and not already running.
@@ -57,7 +58,7 @@ func (c *cluster) startWith(name string, rebuild []int) {
 	cfg.Starting, p.terminate = context.WithCancel(context.Background())
 	cfg.Sockets, cfg.FS, cfg.Rebuild, cfg.Logger = p.sockets, m.disk.Mount(), rebuild, newLogger(c.logs, &p.logLevel, name)
 	joined, _ := vfs.Exists(cfg.FS, dataDir+"/members.json")
-	p.mayExit = m.diskFaulty || rebuild != nil || c.dynamic && !joined
+	p.recovering = rebuild != nil || c.dynamic && !joined
 	m.process = p
 	cfg.Logger.Info("process started", "rebuild", rebuild, "join", cfg.Join)
 	go c.serve(m, p, cfg)
@@ -98,7 +99,8 @@ func (c *cluster) exited(m *machine, p *process, err error) {
 	}
 	_, removed := errors.AsType[*node.RemovedError](err)
 	removed = removed || strings.Contains(err.Error(), "was removed from the cluster")
-	c.rec.Exited(history.Exit{Node: m.name, How: err.Error()}, removed && m.leaving || !removed && p.mayExit)
+	mayExit := p.recovering || m.diskFaulty || time.Since(p.diskFailedAt) < longestSync
+	c.rec.Exited(history.Exit{Node: m.name, How: err.Error()}, removed && m.leaving || !removed && mayExit)
 	if removed {
 		m.inUse = false
 		return
@@ -163,11 +165,22 @@ func (c *cluster) stop(name string) {
 	}
 }
 
-// setDiskFaulty records the start or end of a disk fault. A process that has seen one may exit later.
+// setDiskFaulty notes the start or end of a disk fault.
 func (c *cluster) setDiskFaulty(name string, faulty bool) {
 	c.update(name, func(m *machine) {
 		if m.diskFaulty = faulty; m.process != nil {
-			m.process.mayExit = true
+			m.process.diskFailedAt = time.Now()
 		}
 	})
+}
+
+// recovered notes that no process is rebuilding or joining any more.
+func (c *cluster) recovered() {
+	for _, name := range c.names {
+		c.update(name, func(m *machine) {
+			if m.process != nil {
+				m.process.recovering = false
+			}
+		})
+	}
 }

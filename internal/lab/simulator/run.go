@@ -39,8 +39,8 @@ type Options struct {
 // Result is the outcome of a run.
 type Result struct {
 	Scenario string
-	Duration time.Duration // of virtual time
-	Faults   int64         // injected
+	Duration time.Duration  // of virtual time
+	Faults   map[string]int // how often each fault was injected
 	Packets  int
 	Checksum uint32 // of the times, ports and contents of all packets
 	Verdict  *check.Result
@@ -77,12 +77,12 @@ func Simulate(ctx context.Context, o Options) (_ *Result, err error) {
 		return nil, err
 	}
 	c.logs, c.logLevel = logs, level
-	s := &simulation{cluster: c, seed: o.Seed, log: newLogger(logs, level, "simulator")}
+	s := &simulation{cluster: c, seed: o.Seed, injected: map[string]int{}, log: newLogger(logs, level, "simulator")}
 	s.log.Info("start", "seed", o.Seed, "scenario", s.scenario)
 	w.Write(history.Op{Process: history.Nemesis, Type: history.Info, F: history.FRun, Value: s.header()})
 
 	stopped, err := s.run(ctx)
-	result := &Result{Scenario: s.scenario.String(), Duration: time.Since(startTime), Faults: s.injected.Load()}
+	result := &Result{Scenario: s.scenario.String(), Duration: time.Since(startTime), Faults: s.injected}
 	result.Packets, result.Checksum = network.Sum()
 	for _, name := range c.members() {
 		err = errors.Join(err, c.machines[name].disk.Export(dataDir, filepath.Join(o.Dir, DisksDir, name)))

@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/roomlog/roomlog/internal/lab/chaos/check"
@@ -32,7 +31,7 @@ type simulation struct {
 	seed     uint64
 	log      *slog.Logger
 	clients  workload.Cluster
-	injected atomic.Int64 // the number of faults so far
+	injected map[string]int // faults by name; cluster.mu guards it
 }
 
 // stream returns an independent source of random numbers.
@@ -73,10 +72,11 @@ func (s *simulation) run(ctx context.Context) (stopped bool, err error) {
 		Seed: s.seed, Rooms: 3, Publishers: 2, Readers: 1, Seekers: 1, WebClients: 1,
 		Rate: 16, WebEvery: 250 * time.Millisecond, HeadEvery: 500 * time.Millisecond, SeekEvery: 500 * time.Millisecond,
 	})
-	defer load.Close()
 	if err != nil {
+		load.Close()
 		return false, fmt.Errorf("start the clients: %w", err)
 	}
+	defer load.Close()
 	observing, stopObserving := context.WithCancel(ctx)
 	defer stopObserving()
 	for _, name := range s.names {
@@ -123,6 +123,12 @@ func (s *simulation) round(ctx context.Context, rng *rand.Rand) bool {
 	return s.await("a round of faults", s.checkHealthy)
 }
 
+func (s *simulation) countFault(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.injected[name]++
+}
+
 func (s *simulation) faultsOf(lanes ...lane) []fault {
 	return slices.DeleteFunc(slices.Clone(s.faults), func(f fault) bool { return !slices.Contains(lanes, f.lane) })
 }
@@ -135,6 +141,7 @@ func (s *simulation) await(after string, check func() error) (ok bool) {
 	}
 	s.log.Info("waited for the cluster", "after", after, "err", err)
 	s.rec.Ready([]string{after}, err)
+	s.recovered()
 	return err == nil
 }
 

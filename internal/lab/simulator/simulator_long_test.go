@@ -4,16 +4,14 @@ package simulator
 
 import (
 	"bytes"
-	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"testing"
 
 	"github.com/roomlog/roomlog/internal/lab/chaos/check"
 )
-
-// fixedSeeds include static and dynamic membership, three and five nodes, and retention.
-var fixedSeeds = []uint64{1, 2, 3, 4, 5, 6}
 
 func TestLongSimulator(t *testing.T) {
 	binary, err := Build(t.Context(), t.TempDir(), nil)
@@ -31,13 +29,22 @@ func TestLongSimulator(t *testing.T) {
 		}
 		return dir, r
 	}
-	for _, seed := range fixedSeeds {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
+	t.Run("the first seeds are valid and use every fault", func(t *testing.T) {
+		t.Parallel()
+		const minSeeds, maxSeeds = 6, 40
+		var unused []string
+		for _, f := range allFaults {
+			unused = append(unused, f.name)
+		}
+		for seed := uint64(1); seed <= minSeeds || len(unused) > 0; seed++ {
+			if seed > maxSeeds {
+				t.Fatalf("these faults never took effect: %v", unused)
+			}
 			_, r := run(t, seed, false)
-			t.Log(r)
-		})
-	}
+			t.Logf("seed %d: %v", seed, r)
+			unused = slices.DeleteFunc(unused, func(name string) bool { return r.Faults[name] > 0 })
+		}
+	})
 	t.Run("a seed repeats exactly", func(t *testing.T) {
 		t.Parallel()
 		const seed = 5
@@ -52,12 +59,15 @@ func TestLongSimulator(t *testing.T) {
 	})
 }
 
+// heapAddress matches the pointers that hashicorp/raft prints in one of its debug messages.
+var heapAddress = regexp.MustCompile(`=0x[0-9a-f]{8,}`)
+
 func compareLines(t *testing.T, a, b string) {
 	t.Helper()
 	var lines [2][][]byte
 	for i, path := range []string{a, b} {
 		text, err := os.ReadFile(path)
-		if lines[i] = bytes.Split(text, []byte("\n")); err != nil || len(lines[i]) < 100 {
+		if lines[i] = bytes.Split(heapAddress.ReplaceAll(text, nil), []byte("\n")); err != nil || len(lines[i]) < 100 {
 			t.Fatalf("%s has %d lines: %v", path, len(lines[i]), err)
 		}
 	}

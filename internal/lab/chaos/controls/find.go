@@ -50,10 +50,23 @@ func (p *patched) simulate(ctx context.Context) error {
 		}
 		fmt.Printf("%s, seed %d: %v\n", p.Name, seed, result)
 		if slices.ContainsFunc(p.Finds, func(name check.Name) bool { return result.Verdict.Anomalies[name] > 0 }) {
-			return nil
+			return p.simulateWithoutBug(ctx, seed)
 		}
 	}
 	return fmt.Errorf("none of %v was found with %d seeds", p.Finds, seeds)
+}
+
+// simulateWithoutBug checks that a seed is valid without the bug, so that the bug is what caused its anomalies.
+func (p *patched) simulateWithoutBug(ctx context.Context, seed uint64) error {
+	binary, err := simulator.Build(ctx, p.dir, nil)
+	if err != nil {
+		return err
+	}
+	result, err := binary.Run(ctx, simulator.Options{Seed: seed, Dir: filepath.Join(p.dir, "run")})
+	if err == nil && result.Verdict.Outcome != check.Valid {
+		err = fmt.Errorf("seed %d fails without the bug too: %v", seed, result)
+	}
+	return err
 }
 
 // chaos makes runs with the faults that show the bug: one without the bug, which must find nothing,

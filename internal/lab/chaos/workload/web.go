@@ -210,11 +210,8 @@ func (r *webReader) follow(conn *webConn, subs map[string]*sub) error {
 		case err != nil:
 			return err
 		case reply.ID != 0:
-			// The reply gives the offset after which the subscription begins. If retention has removed a message that the
-			// reader has not seen, this is the head instead of the requested offset.
 			room := requested[reply.ID]
-			r.positions[room] = webPosition{reply.Subscribe.Epoch, max(reply.Subscribe.Offset, r.positions[room].offset)}
-			subs[room] = r.load.rec.subscribing(room, conn.node, place{after: r.positions[room].offset})
+			subs[room] = r.subscribed(room, conn.node, webPosition{reply.Subscribe.Epoch, reply.Subscribe.Offset})
 		case push.Unsubscribe != nil:
 			return errors.New("unsubscribed by the server")
 		case push.Pub != nil:
@@ -223,4 +220,19 @@ func (r *webReader) follow(conn *webConn, subs map[string]*sub) error {
 			r.positions[push.Channel] = webPosition{r.positions[push.Channel].epoch, push.Pub.Offset}
 		}
 	}
+}
+
+// subscribed records a subscription that the server has begun after the position at. If that is beyond the reader's own
+// position, the server claims that retention has removed the next message. The claim is recorded as a gap, so that the
+// checker verifies it.
+func (r *webReader) subscribed(room, node string, at webPosition) *sub {
+	own := r.positions[room].offset
+	if at.offset > own {
+		s := r.load.rec.subscribing(room, node, place{after: own})
+		s.got(client.Message{Gap: &client.Gap{From: own + 1, To: own + 1, Reason: client.ReasonTrimmed}})
+		s.end(nil)
+	}
+	at.offset = max(at.offset, own)
+	r.positions[room] = at
+	return r.load.rec.subscribing(room, node, place{after: at.offset})
 }

@@ -24,7 +24,7 @@ func main() {
 	var c campaign
 	flag.Uint64Var(&c.next, "seed", 0, "the first seed (default random)")
 	flag.DurationVar(&c.duration, "for", 0, "keep starting seeds for this long (default one seed if -seed is given, otherwise 1m)")
-	flag.StringVar(&c.out, "out", "out/simulate", "the `directory` for the files of failing seeds")
+	flag.StringVar(&c.out, "out", "out/simulate", "the `directory` for the files of a single seed and of failing seeds")
 	flag.IntVar(&c.parallel, "parallel", runtime.GOMAXPROCS(0), "the number of seeds to run in parallel")
 	flag.Parse()
 	seeded := false
@@ -53,7 +53,7 @@ type campaign struct {
 	next         uint64
 	seeds        int
 	failed       []uint64
-	faults       int64
+	faults       int
 	virtual, cpu time.Duration
 }
 
@@ -113,7 +113,7 @@ func (c *campaign) runNext(ctx context.Context, binary simulator.Binary) {
 		fmt.Printf("seed %d: no verdict: %v\n", seed, err)
 	} else {
 		fmt.Printf("seed %d: %v\n", seed, result)
-		c.faults, c.virtual, c.cpu = c.faults+result.Faults, c.virtual+result.Duration, c.cpu+result.CPU
+		c.faults, c.virtual, c.cpu = c.faults+result.FaultCount(), c.virtual+result.Duration, c.cpu+result.CPU
 	}
 	switch {
 	case err != nil || result.Verdict.Outcome != check.Valid:
