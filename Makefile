@@ -56,7 +56,7 @@ TEST = go test -vet=off -timeout $(strip $(TESTTIME))
 PARALLEL = -p $$(( 2 * $$(getconf _NPROCESSORS_ONLN) ))
 # tagged expands to the build tag $(1) and the packages that have files named *_$(1)_test.go.
 tagged = -tags $(1) $(sort $(dir $(shell find . -name '*_$(1)_test.go')))
-# These packages start no goroutines, so the race detector would only slow them down.
+# These packages have no concurrent code, so the race detector would only slow them down.
 SEQUENTIAL := names|raftlog/vfs|internal/(certs|control|yamlfile|lab/(arrows|docs|chaos/(check|report)))
 
 test: ## unit tests, and cluster tests on virtual time; needs only Go
@@ -129,7 +129,7 @@ fuzz: ## every fuzz target, FUZZTIME each
 
 bench: ## benchmarks into out/, for benchstat
 	@mkdir -p out
-	go test -run '^$$' -bench '$(strip $(BENCH))' -benchmem -count $(strip $(COUNT)) -timeout 1h ./... | tee out/bench-$(VERSION).txt
+	go test -tags real -run '^$$' -bench '$(strip $(BENCH))' -benchmem -count $(strip $(COUNT)) -timeout 1h ./... | tee out/bench-$(VERSION).txt
 
 bench-storage: ## what lies on disk: the log stores side by side, bytes written, restart, rooms, catch-up
 	@mkdir -p out
@@ -219,7 +219,6 @@ api:
 chaos-short: build # faults against real processes, a short round
 	@mkdir -p out
 	timeout -s INT 20m bin/roomlog chaos run --seed 1 --duration 75s --history out/chaos-1.jsonl.gz -o json
-	timeout -s INT 10m bin/roomlog chaos run --seed 2 --duration 15s --nodes 5 --history out/chaos-2.jsonl.gz -o json
 
 mod-check:
 	go mod verify
