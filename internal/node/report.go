@@ -20,7 +20,8 @@ const (
 	reportEvery = time.Second
 	reportLimit = 2 * time.Second
 	stepLimit   = 30 * time.Second
-	youngNode   = time.Minute // a node that started later gets no leaderships to even them out
+	stepRetry   = 50 * time.Millisecond // after a step that is not possible at the moment
+	youngNode   = time.Minute           // a node that started later gets no leaderships to even them out
 )
 
 // nodeState is what a node tells of itself.
@@ -202,6 +203,10 @@ func (n *Node) take(s groupStep) bool {
 		log.Info("replica moved")
 	case errors.Is(err, raftlog.ErrChanged), errors.Is(err, raftlog.ErrNotNow), errors.Is(err, raftlog.ErrNotLeader), n.ctx.Err() != nil:
 		log.Debug("a replica cannot move now", "err", err)
+		select { // The next report would most likely bring the same step, and the same refusal.
+		case <-time.After(stepRetry):
+		case <-ctx.Done():
+		}
 	default:
 		log.Warn("a replica cannot move", "err", err)
 		return false
