@@ -128,8 +128,8 @@ func TestDiagnostics(t *testing.T) {
 			defer mu.Unlock()
 			go waitForMutex(&mu)
 			time.Sleep(time.Second)
-		}, []string{"TestDiagnostics/mutex: virtual time has stopped", "simtest.waitForMutex", "All goroutines", "time.Sleep"}},
-		{"channel", waitForOutside, []string{"virtual time has stopped", "simtest.waitForOutside", "All goroutines"}},
+		}, []string{"all goroutines", "time.Sleep", "TestDiagnostics/mutex: virtual time has stopped", "simtest.waitForMutex"}},
+		{"channel", waitForOutside, []string{"all goroutines", "virtual time has stopped", "simtest.waitForOutside"}},
 		{"deadlock", func(*testing.T) { leakForever() }, []string{"panic: deadlock", "simtest.leakForever"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -44,8 +44,8 @@ func startWatchdog(test string) *watchdog {
 			}
 			current := w.goroutines()
 			if stuck := stuckGoroutines(current); len(stuck) > 0 && slices.Equal(current, previous) {
-				panic(fmt.Sprintf("%s: virtual time has stopped, because these goroutines wait for a mutex or for something outside the bubble:\n\n%s\n\nAll goroutines of the bubble:\n\n%s",
-					test, strings.Join(stuck, "\n\n"), strings.Join(current, "\n\n")))
+				panic(fmt.Sprintf("all goroutines of the bubble:\n\n%s\n\n%s: virtual time has stopped, because these goroutines wait for a mutex or for something outside the bubble:\n\n%s",
+					strings.Join(current, "\n\n"), test, strings.Join(stuck, "\n\n")))
 			}
 			previous = current
 		}
