@@ -18,7 +18,7 @@ import (
 
 // runTimeout limits the real time of one run, which normally takes a few seconds. A run that exceeds it is stuck in a
 // loop in which no virtual time passes.
-const runTimeout = 5 * time.Minute
+const runTimeout = 2 * time.Minute
 
 // Binary is the path of a compiled simulator.
 type Binary string
@@ -98,9 +98,9 @@ func (b Binary) Run(ctx context.Context, o Options) (*Result, error) {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case running.Err() != nil:
-		return nil, fmt.Errorf("the run did not end within %v of real time:\n%s", runTimeout, out)
+		return nil, fmt.Errorf("the run did not end within %v of real time:\n%s", runTimeout, saveOutput(o.Dir, out))
 	case err != nil:
-		return nil, fmt.Errorf("%w:\n%s", err, out)
+		return nil, fmt.Errorf("%w:\n%s", err, saveOutput(o.Dir, out))
 	}
 	text, err := os.ReadFile(filepath.Join(o.Dir, resultFile))
 	if err != nil {
@@ -112,6 +112,17 @@ func (b Binary) Run(ctx context.Context, o Options) (*Result, error) {
 	}
 	r.CPU = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	return &r, nil
+}
+
+// saveOutput writes the output of a failed process into dir and returns its beginning, because the stack traces of all
+// goroutines fill thousands of lines.
+func saveOutput(dir string, out []byte) string {
+	const shown = 30
+	path, lines := filepath.Join(dir, OutputFile), strings.SplitAfter(string(out), "\n")
+	if len(lines) <= shown || os.WriteFile(path, out, 0o644) != nil {
+		return string(out)
+	}
+	return strings.Join(lines[:shown], "") + "The rest of the output is in " + path + "."
 }
 
 // FaultCount returns the number of faults that were injected.

@@ -49,6 +49,7 @@ type Subscribe struct {
 	After  *uint64 `json:"after,omitempty"`  // begins after this seq; otherwise From is set
 	From   string  `json:"from,omitempty"`   // "start", "now", or a time (RFC 3339)
 	Node   string  `json:"node,omitempty"`   // the node to ask first, if one was chosen
+	Reader string  `json:"reader,omitempty"` // the kind of client: "sdk", "seeker", "witness" or "web"
 	Client Process `json:"client,omitempty"` // its owner: the process that publishes with the same client; 0: none
 	Head   *uint64 `json:"head,omitempty"`   // only in a refusal
 }

@@ -30,7 +30,7 @@ func (r *reader) run(ctx context.Context) {
 // it and continues after the last message.
 func (r *reader) follow(ctx context.Context, room string) {
 	for after := uint64(0); ctx.Err() == nil; {
-		s := r.load.rec.subscribing(room, r.node, place{after: after})
+		s := r.load.rec.subscribing("sdk", room, r.node, place{after: after})
 		for m, err := range r.client.Subscribe(ctx, room, client.After(after)) {
 			if err != nil {
 				s.end(err)
@@ -87,7 +87,7 @@ func (s *seeker) seek(ctx context.Context, c *client.Client, node, room string) 
 	if s.rng.IntN(3) > 0 {
 		at, option = place{after: last.seq, whose: last.process}, client.After(last.seq)
 	}
-	sub := s.load.rec.subscribing(room, node, at)
+	sub := s.load.rec.subscribing("seeker", room, node, at)
 	for m, err := range c.Subscribe(ctx, room, option) {
 		if err != nil {
 			sub.end(err)

@@ -215,9 +215,9 @@ const (
 	pollEvents = 256
 )
 
-func (r *Recorder) subscribing(room, node string, at place) *sub {
+func (r *Recorder) subscribing(reader, room, node string, at place) *sub {
 	s := &sub{rec: r, process: r.newProcess(), room: room}
-	v := &history.Subscribe{Room: room, Node: node, From: "now", Client: at.whose}
+	v := &history.Subscribe{Room: room, Node: node, Reader: reader, From: "now", Client: at.whose}
 	if !at.now {
 		v.From, v.After = "", &at.after
 	}

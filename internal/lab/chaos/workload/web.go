@@ -228,11 +228,11 @@ func (r *webReader) follow(conn *webConn, subs map[string]*sub) error {
 func (r *webReader) subscribed(room, node string, at webPosition) *sub {
 	own := r.positions[room].offset
 	if at.offset > own {
-		s := r.load.rec.subscribing(room, node, place{after: own})
+		s := r.load.rec.subscribing("web", room, node, place{after: own})
 		s.got(client.Message{Gap: &client.Gap{From: own + 1, To: own + 1, Reason: client.ReasonTrimmed}})
 		s.end(nil)
 	}
 	at.offset = max(at.offset, own)
 	r.positions[room] = at
-	return r.load.rec.subscribing(room, node, place{after: at.offset})
+	return r.load.rec.subscribing("web", room, node, place{after: at.offset})
 }

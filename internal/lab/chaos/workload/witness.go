@@ -106,7 +106,7 @@ func (w *witness) lastOf(room string) uint64 {
 // followOne follows a room after its last message, until the stream ends.
 func (w *witness) followOne(ctx context.Context, conn *quic.Conn, room string) error {
 	after := w.lastOf(room)
-	s := w.load.rec.subscribing(room, w.node, place{after: after})
+	s := w.load.rec.subscribing("witness", room, w.node, place{after: after})
 	err := w.follow(ctx, conn, room, after, func(m client.Message) bool {
 		s.got(m)
 		w.mu.Lock()

@@ -3,8 +3,8 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -12,6 +12,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"sync"
 	"syscall"
 	"time"
@@ -22,18 +23,13 @@ import (
 
 func main() {
 	var c campaign
-	flag.Uint64Var(&c.next, "seed", 0, "the first seed (default random)")
-	flag.DurationVar(&c.duration, "for", 0, "keep starting seeds for this long (default one seed if -seed is given, otherwise 1m)")
+	seed := flag.String("seed", "", "the first `seed` (default random)")
+	duration := flag.String("for", "", "keep starting seeds for this `duration` (default one seed if -seed is given, otherwise 1m)")
 	flag.StringVar(&c.out, "out", "out/simulate", "the `directory` for the files of a single seed and of failing seeds")
-	flag.IntVar(&c.parallel, "parallel", runtime.GOMAXPROCS(0), "the number of seeds to run in parallel")
 	flag.Parse()
-	seeded := false
-	flag.Visit(func(f *flag.Flag) { seeded = seeded || f.Name == "seed" })
-	if !seeded {
-		c.next = rand.Uint64N(1e12)
-		if c.duration == 0 {
-			c.duration = time.Minute
-		}
+	if err := c.parse(*seed, *duration); err != nil {
+		fmt.Fprintln(os.Stderr, "simulate:", err)
+		os.Exit(2)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -47,7 +43,6 @@ func main() {
 type campaign struct {
 	duration time.Duration // if zero, a single seed runs with a trace, and its files are kept
 	out      string
-	parallel int
 
 	mu           sync.Mutex // guards the fields below, and the output
 	next         uint64
@@ -57,10 +52,23 @@ type campaign struct {
 	virtual, cpu time.Duration
 }
 
-func (c *campaign) run(ctx context.Context) error {
-	if c.duration < 0 || c.parallel < 1 {
-		return errors.New("the duration must not be negative, and at least one seed must run at a time")
+// parse sets the first seed and the duration. Either may be empty.
+func (c *campaign) parse(seed, duration string) (err error) {
+	if seed == "" {
+		c.next, duration = rand.Uint64N(1e12), cmp.Or(duration, "1m")
+	} else if c.next, err = strconv.ParseUint(seed, 10, 64); err != nil {
+		return fmt.Errorf("invalid seed %q: use a non-negative integer, such as 7", seed)
 	}
+	if duration == "" {
+		return nil
+	}
+	if c.duration, err = time.ParseDuration(duration); err != nil || c.duration <= 0 {
+		return fmt.Errorf("invalid duration %q: use a positive number with a unit, such as 90s, 10m or 2h", duration)
+	}
+	return nil
+}
+
+func (c *campaign) run(ctx context.Context) error {
 	fmt.Println("Compiling the simulator. This takes a few minutes the first time.")
 	build, err := os.MkdirTemp("", "roomlog-simulator-")
 	if err != nil {
@@ -76,7 +84,7 @@ func (c *campaign) run(ctx context.Context) error {
 	}
 	var workers sync.WaitGroup
 	end := time.Now().Add(c.duration)
-	for range c.parallel {
+	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for ctx.Err() == nil && time.Now().Before(end) {
 				c.runNext(ctx, binary)
