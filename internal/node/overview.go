@@ -102,8 +102,8 @@ func (n *Node) askOlder(ctx context.Context, node string, told info) (part overv
 	return part, err
 }
 
-// AdminHTTP returns the value of admin.Client.HTTP that reaches nodes over the given network. For a nil network, that is
-// nil, which selects the operating system's.
+// AdminHTTP returns a client, for use as admin.Client.HTTP, that reaches nodes over the given network. If network is nil,
+// AdminHTTP returns nil, which selects the operating system's network.
 func AdminHTTP(network sockets.Network) *http.Client {
 	if network == nil {
 		return nil

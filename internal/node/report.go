@@ -20,7 +20,7 @@ const (
 	reportEvery = time.Second
 	reportLimit = 2 * time.Second
 	stepLimit   = 30 * time.Second
-	stepRetry   = 50 * time.Millisecond // after a step that is not possible at the moment
+	stepRetry   = 50 * time.Millisecond // how long to wait after a step that is not currently possible
 	youngNode   = time.Minute           // a node that started later gets no leaderships to even them out
 )
 
@@ -203,7 +203,7 @@ func (n *Node) take(s groupStep) bool {
 		log.Info("replica moved")
 	case errors.Is(err, raftlog.ErrChanged), errors.Is(err, raftlog.ErrNotNow), errors.Is(err, raftlog.ErrNotLeader), n.ctx.Err() != nil:
 		log.Debug("a replica cannot move now", "err", err)
-		select { // The next report would most likely bring the same step, and the same refusal.
+		select { // The next report would most likely produce the same step, which would be refused again.
 		case <-time.After(stepRetry):
 		case <-ctx.Done():
 		}

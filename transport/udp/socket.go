@@ -9,9 +9,9 @@ import (
 // in-memory network can implement it too.
 type Socket interface {
 	net.PacketConn
-	// Tolerate makes the socket hide the errors that only mean that a packet was lost.
+	// Tolerate makes the socket suppress errors that indicate only a lost packet.
 	Tolerate()
-	// DropKnocks makes the socket discard the liveness probes of clients.
+	// DropKnocks makes the socket discard liveness probes from clients.
 	DropKnocks() error
 	// Buffers returns the sizes of the socket's buffers in bytes.
 	Buffers() (receive, send int, err error)

@@ -114,8 +114,8 @@ func (b Binary) Run(ctx context.Context, o Options) (*Result, error) {
 	return &r, nil
 }
 
-// saveOutput writes the output of a failed process into dir and returns its beginning, because the stack traces of all
-// goroutines fill thousands of lines.
+// saveOutput writes the output of a failed process to a file in dir. It returns only the first lines, because the
+// stack traces of all goroutines run to thousands of lines.
 func saveOutput(dir string, out []byte) string {
 	const shown = 30
 	path, lines := filepath.Join(dir, OutputFile), strings.SplitAfter(string(out), "\n")

@@ -148,7 +148,7 @@ func moveReplica(e *episode) {
 			}
 		}
 	}
-	join(e) // Every member has every partition.
+	join(e) // Every member already has a replica of every partition.
 }
 
 // changeCopies switches the replication factor between 3 and 5.

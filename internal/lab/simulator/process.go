@@ -17,8 +17,8 @@ import (
 
 const (
 	restartDelay = time.Second      // how long the supervisor waits before it restarts a node that has exited
-	longestSync  = 12 * time.Second // on a stalled disk; it can outlast the fault
-	stopTimeout  = 15 * time.Second // how long it waits before it kills a node that was asked to stop
+	longestSync  = 12 * time.Second // the longest a sync takes on a stalled disk; a sync can outlast the fault
+	stopTimeout  = 15 * time.Second // how long the supervisor waits before it kills a node that was asked to stop
 )
 
 // process is one run of "roomlog serve".
@@ -32,8 +32,8 @@ type process struct {
 	terminate context.CancelFunc // like SIGTERM
 	detached  chan struct{}
 
-	// The following fields excuse an exit with an error. cluster.mu guards them.
-	recovering   bool      // the process is to rebuild, or started empty and may have to restart in order to join
+	// The following fields determine whether the process may exit with an error. cluster.mu guards them.
+	recovering   bool      // the process was started to rebuild, or started empty and may have to restart to join
 	diskFailedAt time.Time // the end of the last disk fault that the process has seen
 }
 
@@ -165,7 +165,7 @@ func (c *cluster) stop(name string) {
 	}
 }
 
-// setDiskFaulty notes the start or end of a disk fault.
+// setDiskFaulty records the start or end of a disk fault.
 func (c *cluster) setDiskFaulty(name string, faulty bool) {
 	c.update(name, func(m *machine) {
 		if m.diskFaulty = faulty; m.process != nil {
@@ -174,7 +174,7 @@ func (c *cluster) setDiskFaulty(name string, faulty bool) {
 	})
 }
 
-// recovered notes that no process is rebuilding or joining any more.
+// recovered records that no process is still rebuilding or joining.
 func (c *cluster) recovered() {
 	for _, name := range c.names {
 		c.update(name, func(m *machine) {

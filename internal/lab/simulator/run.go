@@ -23,7 +23,7 @@ const (
 	LogFile     = "cluster.log" // the logs of all nodes, and the faults
 	PacketsFile = "packets.txt" // only with Options.Trace
 	DisksDir    = "disks"       // the data directories at the end
-	OutputFile  = "output.txt"  // of a process that crashed or hung
+	OutputFile  = "output.txt"  // the output of a process that crashed or hung
 	resultFile  = "result.json"
 )
 

@@ -31,7 +31,7 @@ type simulation struct {
 	seed     uint64
 	log      *slog.Logger
 	clients  workload.Cluster
-	injected map[string]int // faults by name; cluster.mu guards it
+	injected map[string]int // fault counts by name; guarded by cluster.mu
 }
 
 // stream returns an independent source of random numbers.

@@ -56,7 +56,7 @@ func (p *patched) simulate(ctx context.Context) error {
 	return fmt.Errorf("none of %v was found with %d seeds", p.Finds, seeds)
 }
 
-// simulateWithoutBug checks that a seed is valid without the bug, so that the bug is what caused its anomalies.
+// simulateWithoutBug checks that a seed passes without the bug, which confirms that the bug caused the anomalies.
 func (p *patched) simulateWithoutBug(ctx context.Context, seed uint64) error {
 	binary, err := simulator.Build(ctx, p.dir, nil)
 	if err != nil {

@@ -222,9 +222,9 @@ func (r *webReader) follow(conn *webConn, subs map[string]*sub) error {
 	}
 }
 
-// subscribed records a subscription that the server has begun after the position at. If that is beyond the reader's own
-// position, the server claims that retention has removed the next message. The claim is recorded as a gap, so that the
-// checker verifies it.
+// subscribed records a subscription that the server started after the given position. If that position is ahead of the
+// reader's own, the server is claiming that retention has removed the next message. The claim is recorded as a gap so that
+// the checker can verify it.
 func (r *webReader) subscribed(room, node string, at webPosition) *sub {
 	own := r.positions[room].offset
 	if at.offset > own {

@@ -52,7 +52,7 @@ type campaign struct {
 	virtual, cpu time.Duration
 }
 
-// parse sets the first seed and the duration. Either may be empty.
+// parse sets the first seed and the duration. Either argument may be empty.
 func (c *campaign) parse(seed, duration string) (err error) {
 	if seed == "" {
 		c.next, duration = rand.Uint64N(1e12), cmp.Or(duration, "1m")
