@@ -9,6 +9,8 @@ import (
 	"github.com/roomlog/roomlog/raftlog"
 )
 
+const ControlGroup = controlGroup
+
 func (n *Node) Group(id uint32) *raftlog.Group { return n.group(id) }
 
 // LateClear prepares the first request of an invitation and returns a function that sends it.

@@ -50,6 +50,7 @@ func (n *Node) openQuestions() {
 	handle(mux, "/holds", func(_ context.Context, group uint32) (bool, error) { return n.holds(group), nil })
 	handle(mux, "/left", func(_ context.Context, group uint32) (struct{}, error) { return struct{}{}, n.left(group) })
 	handle(mux, "/member", n.isMember)
+	handle(mux, "/state", n.stateAfter)
 	handle(mux, "/join", n.admitMember)
 	q.server = &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 2 * time.Minute}
 	n.questions = q

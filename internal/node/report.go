@@ -71,7 +71,7 @@ func (n *Node) reportLoop() {
 	next := time.NewTimer(reportEvery)
 	defer next.Stop()
 	moving := &moving{now: map[int]bool{}, done: make(chan struct{}, 1)}
-	for {
+	for failures := 0; ; {
 		select {
 		case <-next.C:
 		case <-moving.done:
@@ -82,8 +82,13 @@ func (n *Node) reportLoop() {
 		ctx, cancel := context.WithTimeout(n.ctx, reportLimit)
 		steps, err := n.report(ctx)
 		cancel()
-		if err != nil && n.ctx.Err() == nil {
+		if err == nil {
+			failures = 0
+		} else if n.ctx.Err() == nil {
 			n.log.Debug("the control group's leader took no report", "err", err)
+			if failures++; failures%refreshAfter == 0 {
+				n.tasks.Go(n.refreshState)
+			}
 		}
 		for _, s := range steps {
 			if moving.begin(s.Group) {
