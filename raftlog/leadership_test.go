@@ -49,8 +49,8 @@ func testBarrier(t *testing.T) {
 				early.Add(1)
 			}
 		})
+		synctest.Wait() // Otherwise all callers could arrive before the first barrier has begun, and share it.
 	}
-	synctest.Wait()
 	leader.machine.gate.open()
 	done.Wait()
 	if _, err := busy.Wait(soon(t)); err != nil {
